@@ -8,20 +8,23 @@ import { mergePresence } from '../core/internals.ts'
 import type { DocumentOptions } from './api.ts'
 import { type DocumentUrl, parseUrl } from './document-url.ts'
 
+/** A log entry has 16 bits for the version. */
+const VERSION_MAX = 0xffff
+
 /** What the application has asked to open. The URL of a room's document has a `room` too. */
-export interface Target {
+export interface DocumentTarget {
   readonly name?: string
   readonly url?: DocumentUrl
   readonly room?: string | undefined
 }
 
-export function targetOf(document: unknown): Target {
+export function parseTarget(document: unknown): DocumentTarget {
   if (typeof document === 'string' && document !== '') {
     const url = parseUrl(document)
     return url === undefined ? { name: document } : { url, room: url.room }
   }
 
-  const room = (document as Target | undefined)?.room
+  const room = (document as DocumentTarget | undefined)?.room
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(
       "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
@@ -31,7 +34,8 @@ export function targetOf(document: unknown): Target {
   return { room }
 }
 
-export type Settings = ReturnType<typeof checkSettings>
+/** The options of `openDocument()`, with their defaults. */
+export type DocumentSettings = ReturnType<typeof checkSettings>
 
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
   const known = [
@@ -65,7 +69,7 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
     throw new TypeError('openDocument: initial must be a function')
   }
 
-  if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff) {
+  if (!Number.isInteger(schema) || schema < 0 || schema > VERSION_MAX) {
     throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
   }
 
@@ -77,5 +81,6 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
     mergePresence({}, options.presence, DOCUMENT_PRESENCE_BYTES_MAX) // Throws if it is invalid.
   }
 
+  // A URL names an existing document, which needs no initial content.
   return { options, password, doc, initial: url ? undefined : initial, schema, listed }
 }

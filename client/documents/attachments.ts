@@ -8,7 +8,7 @@ import type { SyncedDocument } from './synced-document.ts'
 
 export { remove, restore, upload } from '../attachments/index.ts'
 
-export function ownerOf(document: SyncedDocument): OwningDocument {
+export function toOwningDocument(document: SyncedDocument): OwningDocument {
   return {
     id: document.id,
     room: document.room,

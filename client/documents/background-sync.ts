@@ -1,5 +1,5 @@
 // Starts the rounds of the background sync when protocol/documents/background-sync.ts asks for
-// them. The code of a round (catalogue.ts) is loaded on demand.
+// them. The code of a round (closed-documents.ts) is loaded on demand.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -71,7 +71,7 @@ class BackgroundSync {
 
   async #runRound(round: { isRefresh: boolean }): Promise<RoundOutcome> {
     try {
-      const { syncClosedDocuments } = await loadCatalogue()
+      const { syncClosedDocuments } = await loadCode(() => import('./closed-documents.ts'))
       return await syncClosedDocuments(this.#documents, round)
     } catch (error) {
       this.#documents.host.report.failure('syncing in the background')(error)

@@ -31,10 +31,10 @@ import type {
   ListOptions,
   SharedDocument,
 } from './api.ts'
-import { checkSettings, type Target, targetOf } from './arguments.ts'
+import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
-import { privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
 import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -52,12 +52,13 @@ export async function openDocument(
   document: unknown,
   options: DocumentOptions,
 ): Promise<SharedDocument> {
-  const target = targetOf(document)
+  const target = parseTarget(document)
   const settings = checkSettings(options, target.url)
   const { password } = settings
   const host = getFeatureHost(waypost, 'documents')
   getEdges(host).forgetRefusal()
 
+  // The shortcut lets the next page load show this document before its client has started.
   const finding = findAccess(host, target, password).then((found) => {
     if (host.self.isPersistent && !isServer()) {
       const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
@@ -91,7 +92,7 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
 
 async function findAccess(
   host: FeatureHost,
-  { name = '', url, room }: Target,
+  { name = '', url, room }: DocumentTarget,
   password: string | undefined,
 ): Promise<FoundDocument> {
   const documents = OpenDocuments.of(host)
@@ -99,7 +100,7 @@ async function findAccess(
 
   let seed: Uint8Array | undefined
   if (password !== undefined) {
-    seed = await seedOfPassword(host, room === undefined ? name : { room }, password)
+    seed = await derivePasswordSeed(host, room === undefined ? name : { room }, password)
   } else if (url !== undefined && url.seed === undefined) {
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   }
@@ -108,7 +109,7 @@ async function findAccess(
   if (room !== undefined) {
     const { roomAccess } = await loadCode(() => import('./room-document.ts'))
     const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
-    return { access, origin: { room, ...(seed && { seed }) } }
+    return { access, origin: seed ? { room, seed } : { room } }
   }
 
   if (seed !== undefined) {
@@ -122,13 +123,15 @@ async function findAccess(
   // A name would create its document again, so we ask the edge whether it has been undeleted.
   const { creation, ...access } = await ownAccess(documents, name)
   const id = toBase64url(access.id)
-  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
+  const deletionMark = await host.storage.get(FOLDERS.deleted + id)
+  if (deletionMark !== undefined && !(await documents.hasCopy(id))) {
     return { access, origin, wasDeleted: true }
   }
 
-  return { access: { ...access, ...(creation && { creation }) }, origin }
+  return { access: creation ? { ...access, creation } : access, origin }
 }
 
+/** A name leads to this identity's document, unless it has inherited one under that name. */
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
   const hasPredecessor =
@@ -157,9 +160,10 @@ export async function listDocuments(
   syncInBackground(documents)
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
-  return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await loadCatalogue()).listCatalogue(documents, edgeWaitMs, options),
-  )
+  return within('listDocuments', { ...options, closed: host.signal }, async () => {
+    const { listCatalogue } = await loadCatalogue()
+    return listCatalogue(documents, edgeWaitMs, options)
+  })
 }
 
 export async function watchDocuments(
@@ -189,9 +193,10 @@ export async function dismissDocument(
   }
 
   const host = getFeatureHost(waypost, 'documents')
-  await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await loadCatalogue()).dismissShare(OpenDocuments.of(host), toBase64url(id)),
-  )
+  await within('dismissDocument', { ...options, closed: host.signal }, async () => {
+    const { dismissShare } = await loadCatalogue()
+    await dismissShare(OpenDocuments.of(host), toBase64url(id))
+  })
 }
 
 export async function undeleteDocument(
@@ -210,7 +215,7 @@ export async function undeleteDocument(
 
   await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
     const { undelete } = await loadCode(() => import('./undelete.ts'))
-    const found = await findAccess(host, targetOf(nameOrUrl), undefined)
+    const found = await findAccess(host, parseTarget(nameOrUrl), undefined)
     await undelete(OpenDocuments.of(host), found, { ...options, signal })
   })
 }

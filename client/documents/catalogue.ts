@@ -1,4 +1,4 @@
-// Lists an identity's documents, and syncs the closed ones in the background.
+// Lists an identity's documents.
 //
 // The list (the catalogue) is itself a private document, so it syncs to the identity's other
 // devices. It has an item for each document that the identity has opened. A document that someone
@@ -6,38 +6,30 @@
 // downloaded before that, so other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import {
-  type ClosedDocument,
-  HISTORY_DAYS,
-  planRound,
-  type RoundOutcome,
-} from '../../protocol/documents/background-sync.ts'
+import { HISTORY_DAYS } from '../../protocol/documents/background-sync.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import { type Storage, wallClockMs } from '../core/index.ts'
+import { wallClockMs } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
-import { privateAccess, sharedAccess, urlAccess } from './document-access.ts'
-import { formatUrl } from './document-url.ts'
+import { privateAccess } from './document-access.ts'
+import { formatUrl, parseId } from './document-url.ts'
 import { inherit, isOwn } from './inheritance.ts'
 import type { DocumentAccess } from './membership.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { Replica } from './replica.ts'
-import { roomAccess } from './room-document.ts'
 import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-interface CatalogueItem extends CatalogueNote {
+export interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]
 }
 
-interface Contents {
+export interface CatalogueContents {
   /**
    * The ids of the documents that are reported as deleted, and of which this device has no copy.
    */
@@ -55,12 +47,6 @@ interface Contents {
   readonly sync: Pick<SyncedDocument, 'synced' | 'saved' | 'problem' | 'error'> | undefined
 }
 
-const SYNC_TIMEOUT_MS = 60_000
-/** How long a round waits for that of another tab, which the browser may have frozen. */
-const LOCK_WAIT_MS = 60_000
-
-const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
-
 /**
  * Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's
  * copy of the catalogue.
@@ -72,11 +58,11 @@ export async function listCatalogue(
 ): Promise<ListedDocument[]> {
   const contents = await readCatalogue(documents, edgeWaitMs)
   if (!deleted) {
-    return listOf(contents)
+    return toList(contents)
   }
 
   const items = contents.recentlyDeleted
-  return listOf({ items, unopened: [] }).map((listed) => ({
+  return toList({ items, unopened: [] }).map((listed) => ({
     ...listed,
     deletedAt: new Date(items.get(listed.id)?.deletedAtMs ?? 0),
   }))
@@ -88,7 +74,8 @@ export async function listedName(
   id: string,
   edgeWaitMs: number,
 ): Promise<string> {
-  const item = (await readCatalogue(documents, edgeWaitMs)).items.get(id)
+  const { items } = await readCatalogue(documents, edgeWaitMs)
+  const item = items.get(id)
   return item?.name ?? item?.invitedTo ?? ''
 }
 
@@ -97,7 +84,8 @@ export async function listedName(
  * this device's copy is checked first.
  */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
-  const item = (await readCatalogue(documents, 0)).items.get(id)
+  const { items } = await readCatalogue(documents, 0)
+  const item = items.get(id)
   if (item !== undefined && !item.isUnlisted) {
     throw new WaypostError('not-found', 'this document is not a pending share', {
       hint: 'To take it off the list, open it with `listed: false`.',
@@ -118,10 +106,12 @@ export async function watchCatalogue(
 ) {
   const catalogue = await Catalogue.load(documents)
   const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
+
   const updates = new SerialQueue()
   let isQueued = false
   let reported = ''
   let list: ListedDocument[] = []
+
   const update = async () => {
     isQueued = false
 
@@ -132,7 +122,7 @@ export async function watchCatalogue(
     let { error } = document
     try {
       await catalogue.mergeNotes()
-      list = listOf(await catalogue.read(document))
+      list = toList(await catalogue.read(document))
     } catch (cause) {
       error = new WaypostError('storage-failed', 'the list of documents could not be read', {
         cause,
@@ -172,126 +162,31 @@ export async function watchCatalogue(
 /**
  * The shares come first, newest first, and then the other documents, most recently opened first.
  */
-function listOf({ items, unopened }: Pick<Contents, 'items' | 'unopened'>): ListedDocument[] {
-  const listed = [...items].filter(([, item]) => !item.isUnlisted)
-  const opened = listed.sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
-  const shared = unopened.toReversed().map((share) => [share.document, share] as const)
+function toList({
+  items,
+  unopened,
+}: Pick<CatalogueContents, 'items' | 'unopened'>): ListedDocument[] {
+  const shared = unopened.toReversed().map((share) => toListed(share.document, share))
+  const opened = [...items]
+    .filter(([, item]) => !item.isUnlisted)
+    .sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
+    .map(([id, item]) => toListed(id, item))
 
-  return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
+  return [...shared, ...opened]
+}
+
+function toListed(id: string, item: Partial<CatalogueItem>): ListedDocument {
+  const { name, invitedTo, room, sharedBy, bytes = 0, openedAtMs, isUnopened } = item
+  const listed = {
     id,
-    url: formatUrl({ id: idOf(id), room: item.room }),
-    name: item.name ?? item.invitedTo ?? item.room,
-    ...(item.room !== undefined && { room: item.room }),
-    sharedBy: item.sharedBy,
-    bytes: item.bytes ?? 0,
-    openedAt:
-      item.openedAtMs === undefined || item.isUnopened ? undefined : new Date(item.openedAtMs),
-  }))
-}
+    url: formatUrl({ id: parseId(id), room }),
+    name: name ?? invitedTo ?? room,
+    sharedBy,
+    bytes,
+    openedAt: openedAtMs === undefined || isUnopened ? undefined : new Date(openedAtMs),
+  }
 
-/**
- * Runs one round of the background sync. A lock prevents other tabs from doing so at the same time.
- * Rejects if the edge refuses this client.
- */
-export function syncClosedDocuments(
-  documents: OpenDocuments,
-  { isRefresh } = { isRefresh: true },
-): Promise<RoundOutcome> {
-  return withRoundLock(documents.host.storage, async () => {
-    const { items, sync } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
-    if (sync?.error?.code === 'not-allowed') {
-      throw sync.error
-    }
-
-    if (!sync?.synced && sync?.problem === undefined) {
-      return 'failed'
-    }
-
-    const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
-    const unsent = await findUnsent(documents)
-    const { ids, hasBacklog } = planRound(await describeClosed(documents, items, unsent), {
-      dateMs: wallClockMs(),
-      isRefresh,
-      savesData: connection?.saveData === true,
-    })
-
-    let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
-    for (const id of ids) {
-      documents.host.signal.throwIfAborted()
-
-      if (documents.isOpen(id) && !unsent.has(id)) {
-        continue
-      }
-
-      const result = await syncDocument(documents, id, items.get(id)).catch(
-        documents.host.report.failure('syncing in the background'),
-      )
-      if (result !== 'done') {
-        outcome = 'failed'
-      }
-
-      // Further downloads could not be kept either. Documents with unsent edits come first.
-      if (result === 'storage-failed' && !unsent.has(id)) {
-        break
-      }
-    }
-
-    return outcome
-  })
-}
-
-/** The lock only avoids duplicate work, so it is safe to take it from a tab that has stopped. */
-async function withRoundLock(
-  storage: Storage,
-  round: () => Promise<RoundOutcome>,
-): Promise<RoundOutcome> {
-  const waiting = new AbortController()
-  const timer = setTimeout(() => waiting.abort(), LOCK_WAIT_MS)
-  const unlock = await storage
-    .lock('sync', { signal: waiting.signal })
-    .catch((error) => {
-      if (!waiting.signal.aborted) {
-        throw error
-      }
-
-      return storage.lock('sync', { steal: true })
-    })
-    .finally(() => clearTimeout(timer))
-
-  return round().finally(unlock)
-}
-
-/**
- * Resolves to the ids of the documents with stored edits that this client is not sending. Even an
- * open document can have some, if another tab made them while this one was frozen.
- */
-async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
-  const pending = await documents.host.storage.list(FOLDERS.pending)
-  const unattended = pending.filter(([key]) => !documents.isSending(key))
-  return new Set(unattended.map(([key]) => key.split('/')[1]))
-}
-
-async function describeClosed(
-  documents: OpenDocuments,
-  items: Contents['items'],
-  unsent: ReadonlySet<string | undefined>,
-): Promise<ClosedDocument[]> {
-  const { storage } = documents.host
-  const checked = new Map(await storage.list(FOLDERS.checked))
-
-  return [...items]
-    .filter(([id, { isUnopened }]) => !isUnopened && (unsent.has(id) || !documents.isOpen(id)))
-    .map(([id, { openedAtMs, days, isDeleted }]) => {
-      const date = checked.get(FOLDERS.checked + id)
-      return {
-        id,
-        openedAtMs,
-        days,
-        checkedAtMs: date && (decodeCbor(date)[0] as number),
-        hasUnsentEdits: unsent.has(id),
-        isReportedDeleted: isDeleted === true,
-      }
-    })
+  return room === undefined ? listed : { ...listed, room }
 }
 
 /**
@@ -301,7 +196,7 @@ async function describeClosed(
 export async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,
-): Promise<Contents> {
+): Promise<CatalogueContents> {
   const catalogue = await Catalogue.load(documents)
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
@@ -347,9 +242,10 @@ class Catalogue {
     const { doc, device } = this.replica
     const items = doc.getMap<CatalogueItem>('documents')
     const notes = await storage.list(FOLDERS.opened)
+
     for (const [key, bytes] of notes) {
-      const [, name = '', day] = key.split('/')
-      const before = items.get(name)
+      const [, id = '', day] = key.split('/')
+      const before = items.get(id)
       const days = [...new Set([...(before?.days ?? []), Number(day)])]
         .sort((a, b) => a - b)
         .slice(-HISTORY_DAYS)
@@ -357,7 +253,7 @@ class Catalogue {
 
       // Each attempt to open a deleted document reports the deletion again.
       const deletedAtMs = before?.isDeleted ? before.deletedAtMs : undefined
-      items.set(name, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
+      items.set(id, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
 
     await device.commit()
@@ -367,8 +263,7 @@ class Catalogue {
     }
   }
 
-  async read(document?: SyncedDocument): Promise<Contents> {
-    const { host } = this.#documents
+  async read(document?: SyncedDocument): Promise<CatalogueContents> {
     const { doc } = this.replica
 
     if (document?.synced) {
@@ -376,10 +271,6 @@ class Catalogue {
     }
 
     const shares = await this.inbox.read(document?.synced ?? false)
-
-    // Origins have their own map, so that another device's concurrent note about the same document
-    // cannot overwrite them.
-    const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
     const all = [...doc.getMap<CatalogueItem>('documents')]
 
     // A copy stays listed and synced, whatever another device reports, until this device has
@@ -394,35 +285,14 @@ class Catalogue {
     const items = new Map(
       all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
     )
-    const deletedAtMs = new Map(
-      all.map(([id, item]) => [id, deleted.has(id) ? (item.deletedAtMs ?? 0) : 0]),
-    )
     const ownNames = new Map(
       all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
     )
-    const unopened = new Map<string, ReceivedShare>()
-
-    for (const share of shares) {
-      const { document: id, atMs, ...origin } = share
-      const item = items.get(id)
-
-      // A share from after a deletion means that the document has been undeleted.
-      const isNew = item === undefined && atMs > (deletedAtMs.get(id) ?? 0)
-      if (isNew) {
-        unopened.set(id, unopened.get(id) ?? share)
-      } else if (item && item.name === undefined && !origins.has(id)) {
-        origins.set(id, origin)
-      }
-      // We delete a share only when the edge has the catalogue entry that replaces it. If that
-      // fails, the next sync tries again.
-      else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
-        this.#deleted.add(id + atMs)
-        deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
-      }
-    }
+    const deletedItems = all.filter(([id]) => deleted.has(id))
+    const unopened = this.#sortShares(shares, items, new Map(deletedItems), document)
 
     for (const [id, item] of items) {
-      items.set(id, { ...origins.get(id), ...item })
+      items.set(id, { ...this.#origins.get(id), ...item })
     }
 
     await this.#storeSeeds(items)
@@ -438,13 +308,59 @@ class Catalogue {
       items,
       deleted,
       recentlyDeleted: new Map(
-        all.filter(([id, item]) => deleted.has(id) && !unopened.has(id) && isRecentlyDeleted(item)),
+        deletedItems.filter(([id, item]) => !unopened.has(id) && isRecentlyDeleted(item)),
       ),
       unopened: [...unopened.values()],
       ownNames,
       isInherited: doc.getMap('flags').has('isInherited'),
       sync,
     }
+  }
+
+  /**
+   * Who has shared each document, and under which name. This is a map of its own, so that another
+   * device's concurrent note about the same document cannot overwrite it.
+   */
+  get #origins() {
+    return this.replica.doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
+  }
+
+  /** Returns the shares of unopened documents, by id. The other shares have served their purpose. */
+  #sortShares(
+    shares: readonly ReceivedShare[],
+    items: ReadonlyMap<string, CatalogueItem>,
+    deletedItems: ReadonlyMap<string, CatalogueItem>,
+    document: SyncedDocument | undefined,
+  ): Map<string, ReceivedShare> {
+    const { host } = this.#documents
+    const unopened = new Map<string, ReceivedShare>()
+
+    for (const share of shares) {
+      const { document: id, atMs, ...origin } = share
+      const item = items.get(id)
+
+      // A share from after a deletion means that the document has been undeleted.
+      const deletedAtMs = deletedItems.get(id)?.deletedAtMs ?? 0
+      if (item === undefined && atMs > deletedAtMs) {
+        unopened.set(id, unopened.get(id) ?? share)
+        continue
+      }
+
+      if (item !== undefined && item.name === undefined && !this.#origins.has(id)) {
+        this.#origins.set(id, origin)
+        continue
+      }
+
+      // We delete a share only when the edge has the catalogue entry that replaces it. If that
+      // fails, the next sync tries again.
+      const isCatalogueSaved = document?.synced && document.saved === 'edge'
+      if (isCatalogueSaved && !this.#deleted.has(id + atMs)) {
+        this.#deleted.add(id + atMs)
+        deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
+      }
+    }
+
+    return unopened
   }
 
   /** Lets the URL of a password-protected document open it on all of the user's devices. */
@@ -469,79 +385,12 @@ function isRecentlyDeleted({ deletedAtMs = 0, isRemoved }: CatalogueItem): boole
   return !isRemoved && wallClockMs() < deletedAtMs + UNDELETE_PERIOD_MS
 }
 
-/** Resolves to undefined if this device has no key, and the user may no longer get one. */
-async function listedAccess(
-  documents: OpenDocuments,
-  name: string,
-  { seed, room }: Partial<CatalogueItem> = {},
-): Promise<DocumentAccess | undefined> {
-  const { host } = documents
-  const id = idOf(name)
-
-  if (room === undefined) {
-    return seed ? sharedAccess(host, seed) : urlAccess(host, { id })
-  }
-
-  return roomAccess(documents, { name: room }, { id, seed }).catch((error) => {
-    if (error.code !== 'not-allowed') {
-      throw error
-    }
-
-    return undefined
-  })
-}
-
-/** Unless the result is `done`, the document is worth another attempt soon. */
-async function syncDocument(
-  documents: OpenDocuments,
-  name: string,
-  item?: CatalogueItem,
-): Promise<'done' | 'failed' | 'storage-failed'> {
-  const access = await listedAccess(documents, name, item)
-  if (access === undefined) {
-    const date = encodeCbor([wallClockMs()], 'date')
-    await documents.host.storage.commit(new Map([[FOLDERS.checked + name, date]]))
-    return 'done'
-  }
-
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
-  const inspect = async (document?: SyncedDocument) => ({
-    isSaved: document?.synced && document.saved === 'edge',
-    problem: replica.log.confirmedProblem,
-  })
-
-  const limits = { timeoutMs: SYNC_TIMEOUT_MS, finishesDownload: true }
-  const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
-
-  if (replica.device.hasFailed) {
-    return 'storage-failed'
-  }
-
-  if (isSaved) {
-    return 'done'
-  }
-
-  if (problem === undefined || problem === 'quota' || replica.log.refusal?.isPermanent === false) {
-    return 'failed'
-  }
-
-  if (problem === 'deleted') {
-    await documents.erased
-    return 'done'
-  }
-
-  // A lasting refusal counts as an answer, or such documents would take up every round.
-  replica.device.saveCheckedDate(wallClockMs())
-  await replica.device.commit()
-  return replica.device.hasFailed ? 'storage-failed' : 'done'
-}
-
 /**
  * Keeps a replica connected until it is fully synced or cannot sync. Calls `finish`, and then
  * closes the replica. With `finishesDownload`, the timeout is renewed while content keeps arriving,
  * since the next attempt would have to download the checkpoint from its beginning.
  */
-async function runSync<Result>(
+export async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
   replica: Replica,

@@ -20,7 +20,8 @@ import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
 import type { Entry } from '../core/internals.ts'
 import type { Role } from './api.ts'
-import { Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
+import { Coverage } from './coverage.ts'
+import { harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. Undefined for a checkpoint. */
@@ -101,11 +102,15 @@ export const FOLDERS = {
  */
 export const SUCCESSOR = 'successor/'
 
+/** The value of a row that matters only because it exists. */
+export const MARK = Uint8Array.of(1)
+
 export class DeviceLog {
   /** The checkpoint if there is one, then the entries after it. */
   rows: LogRow[] = []
   /** Pending updates, by storage key. */
   readonly pending = new Map<string, PendingUpdate>()
+  /** True if the last commit has failed. */
   hasFailed = false
   onCommit = () => {}
   /** Called when a checkpoint lacks content of the log, which has become pending again. */
@@ -188,21 +193,18 @@ export class DeviceLog {
     this.#role = role && (new TextDecoder().decode(role) as Role)
 
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
-    const next = new Map(rows.map((row) => [String(row.previous), row]))
-    let row = rows.findLast(({ previous }) => !previous) ?? next.get(String(LOG_START.digest))
-    for (; row !== undefined; row = next.get(String(row.digest))) {
-      this.rows.push(row)
-    }
+    this.rows = followChain(rows)
 
     // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
     const chain = new Set(this.rows)
-    const strays = rows.filter((each) => !chain.has(each))
+    const strays = rows.filter((row) => !chain.has(row))
 
     for (const entry of pending) {
       this.#restore(entry)
     }
 
     this.#release(strays)
+
     const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
     return { roster: roster.map(([, bytes]) => bytes), updates }
   }
@@ -264,27 +266,37 @@ export class DeviceLog {
    * `dueByMs`. If `difference` contains the same updates and is smaller, it is returned instead.
    */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
-    let bytes = 0
-    const batch = [...this.pending.values()].filter(({ update, dueAtMs }) => {
-      if (dueAtMs > dueByMs) {
-        return false
-      }
+    const batch = this.#nextBatch(dueByMs)
+    const merged = mergeBatch(batch)
+    const isDifferenceEnough = difference !== undefined && containsAll(difference, batch)
 
-      bytes += update.length
-      return bytes < BLOB_BYTES_MAX / 2 || bytes === update.length
-    })
+    if (isDifferenceEnough && (merged === undefined || difference.length < merged.length)) {
+      return difference
+    }
 
-    const edits = [
-      merged(batch),
-      difference && containsAll(difference, batch) ? difference : undefined,
-    ]
-
-    return (
-      edits.filter((edit) => edit !== undefined).sort((a, b) => a.length - b.length)[0] ??
-      batch[0]?.update
-    )
+    return merged ?? batch[0]?.update
   }
 
+  /** The first update is always part of the batch, however large it is. */
+  #nextBatch(dueByMs: number): PendingUpdate[] {
+    const batch: PendingUpdate[] = []
+    let bytes = 0
+
+    for (const pending of this.pending.values()) {
+      if (pending.dueAtMs > dueByMs) {
+        continue
+      }
+
+      bytes += pending.update.length
+      if (batch.length === 0 || bytes < BLOB_BYTES_MAX / 2) {
+        batch.push(pending)
+      }
+    }
+
+    return batch
+  }
+
+  /** Adds rows to the log, and drops the pending updates that it now contains. */
   extend(rows: readonly LogRow[]): void {
     for (const row of rows) {
       this.rows.push(row)
@@ -303,15 +315,15 @@ export class DeviceLog {
    * Restarts the log from a checkpoint, or empties it. Old content that is missing from the new log
    * becomes pending again.
    */
-  restart(checkpoint?: LogRow, keepsLaterRows = false): void {
+  restart(checkpoint?: LogRow, { keepsLaterRows = false } = {}): void {
     const isRetained = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
     const old = this.rows
-    this.rows = [...(checkpoint ? [checkpoint] : []), ...old.filter(isRetained)]
+    const retained = old.filter(isRetained)
+    this.rows = checkpoint ? [checkpoint, ...retained] : retained
     this.#coverage = undefined
 
     const bytesBefore = this.#pendingBytes
     this.#release(old.filter((row) => !isRetained(row)))
-
     const omittedBytes = this.#pendingBytes - bytesBefore
 
     if (checkpoint) {
@@ -422,18 +434,19 @@ export class DeviceLog {
   }
 
   #save(row: LogRow): LogRow {
-    this.#change(this.#keyOf(row), encodeCbor([row], 'row'))
+    this.#change(this.#rowKey(row), encodeCbor([row], 'row'))
     return row
   }
 
-  #keyOf({ seq, digest, previous }: LogRow): string {
-    return `${FOLDERS.log}${this.#options.name}/${seq}/${previous ? '' : 'checkpoint '}${toBase64url(digest)}`
+  #rowKey({ seq, digest, previous }: LogRow): string {
+    const mark = previous ? '' : 'checkpoint '
+    return `${FOLDERS.log}${this.#options.name}/${seq}/${mark}${toBase64url(digest)}`
   }
 
   /** Deletes rows. Any of their content that is missing from the log becomes pending. */
   #release(rows: readonly LogRow[]): void {
     for (const row of rows) {
-      this.#change(this.#keyOf(row), undefined)
+      this.#change(this.#rowKey(row), undefined)
       this.addPending(row.update, 0)
     }
   }
@@ -448,7 +461,10 @@ export class DeviceLog {
   }
 
   #addPending(pending: PendingUpdate): void {
-    const key = `${FOLDERS.pending}${this.#options.name}/${this.#options.tab}/${this.#added++}`
+    const { name, tab } = this.#options
+    const key = `${FOLDERS.pending}${name}/${tab}/${this.#added}`
+    this.#added++
+
     this.pending.set(key, pending)
     this.#change(key, pending.update)
   }
@@ -459,13 +475,15 @@ export class DeviceLog {
   }
 
   #mergePending(): void {
-    const small = new Map(
-      [...this.pending].filter(
-        ([, { update, dueAtMs }]) => dueAtMs === 0 && update.length < LIVE_BYTES_MAX,
-      ),
-    )
+    const isSmallAndDue = ({ update, dueAtMs }: PendingUpdate) =>
+      dueAtMs === 0 && update.length < LIVE_BYTES_MAX
+    const small = new Map([...this.pending].filter(([, pending]) => isSmallAndDue(pending)))
+    if (small.size < MERGE_AT_ROWS / 2) {
+      return
+    }
 
-    const update = small.size >= MERGE_AT_ROWS / 2 ? merged([...small.values()]) : undefined
+    const parts = [...small.values()]
+    const update = mergeBatch(parts)
     const coverage = update && Coverage.of(update)
     if (update === undefined || coverage === undefined) {
       return
@@ -475,11 +493,25 @@ export class DeviceLog {
       this.#dropPending(key)
     }
 
-    const parts = [...small.values()]
     const sharedAtMs = parts.reduce((oldest, part) => Math.min(oldest, part.sharedAtMs), Infinity)
     const isOwn = parts.some((part) => part.isOwn)
     this.#addPending({ update, coverage, dueAtMs: 0, sharedAtMs, isOwn })
   }
+}
+
+/** Returns the rows that follow each other from the last checkpoint, or from the log's start. */
+function followChain(rows: readonly LogRow[]): LogRow[] {
+  const byPrevious = new Map(rows.map((row) => [String(row.previous), row]))
+  const checkpoint = rows.findLast(({ previous }) => !previous)
+  const chain: LogRow[] = []
+
+  let row = checkpoint ?? byPrevious.get(String(LOG_START.digest))
+  while (row !== undefined) {
+    chain.push(row)
+    row = byPrevious.get(String(row.digest))
+  }
+
+  return chain
 }
 
 /** Browsers say when the disk is full. Their other errors must not cost the user offline copies. */
@@ -496,7 +528,7 @@ function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boole
  * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's
  * update can cause.
  */
-function merged(batch: readonly PendingUpdate[]): Uint8Array | undefined {
+function mergeBatch(batch: readonly PendingUpdate[]): Uint8Array | undefined {
   const update = unlessThrown(() => mergeInHalves(batch.map((pending) => pending.update)))
   return update && containsAll(update, batch) ? update : undefined
 }

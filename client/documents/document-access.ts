@@ -21,35 +21,42 @@ import type { DocumentAccess } from './membership.ts'
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.self.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
-  return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
+  const access = await urlAccess(host, { id })
+
+  return { ...access, creation: { salt, role: 'admin' } }
 }
 
+/** Derives this identity's keys for a document, and those of the URL's invitation if it has one. */
 export async function urlAccess(
   host: FeatureHost,
   { id, seed }: DocumentUrl,
 ): Promise<DocumentAccess> {
   const former = await Promise.all(
-    getReplacement(host).former.map((identity) => memberOf(host, id, identity)),
+    getReplacement(host).former.map((identity) => deriveMemberKeys(host, id, identity)),
   )
-  return {
-    id,
-    self: await memberOf(host, id),
-    former,
-    ...(seed && { invitation: await memberKeys(host.suite, seed) }),
+  const self = await deriveMemberKeys(host, id)
+
+  if (seed === undefined) {
+    return { id, self, former }
   }
+
+  return { id, self, former, invitation: await memberKeys(host.suite, seed) }
 }
 
 /** Derives the keys that an identity has in a document. The default is this client's identity. */
-export async function memberOf(host: FeatureHost, id: Uint8Array, identity?: Identity) {
+export async function deriveMemberKeys(host: FeatureHost, id: Uint8Array, identity?: Identity) {
   const self = identity ? getReplacement(host).selfAs(identity) : host.self
   return memberKeys(host.suite, await self.secret(`member ${toBase64url(id)}`), {
     id: self.bytes,
     key: self.key,
-    published: async () =>
-      (await loadCode(() => import('../users/index.ts'))).sealingKeysOf(host, identity),
+    published: async () => {
+      const users = await loadCode(() => import('../users/index.ts'))
+      return users.sealingKeysOf(host, identity)
+    },
   })
 }
 
+/** Derives the id and the keys that all users of a password share. */
 export async function sharedAccess(
   { suite }: FeatureHost,
   seed: Uint8Array,
@@ -70,14 +77,16 @@ export async function sharedAccess(
  * Derives a seed from a password. The hash is slow, so the result is cached in the identity's
  * storage.
  */
-export async function seedOfPassword(
+export async function derivePasswordSeed(
   host: FeatureHost,
   name: PasswordScope,
   password: string,
 ): Promise<Uint8Array> {
   const { storage, suite } = host
   const { network } = host.self
-  const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
+  const hash = await suite.hash.sha256(utf8(JSON.stringify([name, password])))
+  const key = `passwords/${toBase64url(hash)}`
+
   const stored = await storage.get(key)
   if (stored !== undefined) {
     return stored

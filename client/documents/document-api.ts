@@ -118,17 +118,17 @@ function createAttachmentCalls(whenOpen: WhenOpen): Pick<DocumentApi, 'attach' |
   return {
     attach: (file, options) =>
       whenOpen('attach', options, async ({ document, documents }) => {
-        const { upload, restore, ownerOf } = await loadAttachments()
+        const { upload, restore, toOwningDocument } = await loadAttachments()
         const { waypost } = documents.host
 
         return file instanceof Blob
-          ? upload(waypost, file, options, ownerOf(document))
-          : restore(waypost, file, options, ownerOf(document))
+          ? upload(waypost, file, options, toOwningDocument(document))
+          : restore(waypost, file, options, toOwningDocument(document))
       }),
     detach: (attachment, options) =>
       whenOpen('detach', options, async ({ document, documents }) => {
-        const { remove, ownerOf } = await loadAttachments()
-        return remove(documents.host.waypost, attachment, options, ownerOf(document))
+        const { remove, toOwningDocument } = await loadAttachments()
+        return remove(documents.host.waypost, attachment, options, toOwningDocument(document))
       }),
   }
 }

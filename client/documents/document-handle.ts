@@ -20,20 +20,22 @@ import { reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 /** The document that most recently used each Y.Doc. */
-const users = new WeakMap<object, SyncedDocument>()
+const documentsByDoc = new WeakMap<object, SyncedDocument>()
 
 /**
+ * Keeps the handles' state in step with the document, and closes the document with the last handle.
+ *
  * `ownsDoc` is false if the application supplied the Y.Doc. It may go on using such a Y.Doc after
  * the document has closed.
  */
-export function reportTo(
+export function connectHandles(
   resource: Resource<DocumentEvents>,
   document: SyncedDocument,
   ownsDoc: boolean,
 ): void {
   const { doc } = document
   document.hasHandles = true
-  users.set(doc, document)
+  documentsByDoc.set(doc, document)
 
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
@@ -42,11 +44,14 @@ export function reportTo(
       return
     }
 
-    const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
-    resource.setState(
-      document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting,
-      document.error,
-    )
+    if (document.hasEnded) {
+      resource.setState('closed', document.error)
+    } else if (document.synced) {
+      resource.setState('connected', document.error)
+    } else {
+      const hasConnectedBefore = resource.state !== 'connecting'
+      resource.setState(hasConnectedBefore ? 'reconnecting' : 'connecting', document.error)
+    }
   }
 
   const reportLateEdit = (
@@ -61,7 +66,7 @@ export function reportTo(
 
     doc.off('update', reportLateEdit)
 
-    if (users.get(doc) === document) {
+    if (documentsByDoc.get(doc) === document) {
       reportUncaught(resource.closedError())
     }
   }
@@ -69,7 +74,12 @@ export function reportTo(
   document.on('status', report)
   report()
   doc.once('destroy', () => void resource.end())
-  resource.onEnd = () => document.close(() => ownsDoc && doc.on('update', reportLateEdit))
+  resource.onEnd = () =>
+    document.close(() => {
+      if (ownsDoc) {
+        doc.on('update', reportLateEdit)
+      }
+    })
 
   if (resource.closed.aborted) {
     void resource.onEnd()

@@ -4,11 +4,14 @@
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 
 const MARK = '#waypost='
 /** Longer names are shortened, to keep invite URLs easy to send. */
 const NAME_LENGTH_MAX = 128
+/** An invitation begins with the document's id and its own seed, which the name follows. */
+const ID_AND_SEED_BYTES = 2 * SIZES.hash
 
 export interface DocumentUrl {
   readonly id: Uint8Array
@@ -20,6 +23,11 @@ export interface DocumentUrl {
   readonly room?: string | undefined
 }
 
+/** Turns a document's id from text into bytes. */
+export function parseId(id: string): Uint8Array {
+  return fromBase64url(id) ?? NO_BYTES
+}
+
 /** In a browser, the URL points to the current page. */
 export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
@@ -27,9 +35,12 @@ export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
     return `${page}${MARK}${toBase64url(id)}.${toBase64url(utf8(room))}`
   }
 
-  return (
-    page + MARK + toBase64url(seed ? concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))]) : id)
-  )
+  if (seed === undefined) {
+    return page + MARK + toBase64url(id)
+  }
+
+  const invitation = concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))])
+  return page + MARK + toBase64url(invitation)
 }
 
 /** Returns undefined if the text is a document name rather than a URL. */
@@ -38,23 +49,27 @@ export function parseUrl(text: string): DocumentUrl | undefined {
   const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
 
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
-  if (token === undefined && !/^(#|https?:\/\/)/.test(text)) {
+  const looksLikeUrl = /^(#|https?:\/\/)/.test(text)
+  if (token === undefined && !looksLikeUrl) {
     return undefined
   }
 
-  const [first = '', second = ''] = token?.trim().split('.') ?? []
-  const bytes = fromBase64url(first)
+  const [code = '', roomCode = ''] = token?.trim().split('.') ?? []
+  const bytes = fromBase64url(code)
   if (bytes?.length === SIZES.hash) {
-    const room = new TextDecoder().decode(fromBase64url(second))
+    const room = new TextDecoder().decode(fromBase64url(roomCode))
     return room === '' ? { id: bytes } : { id: bytes, room }
   }
 
-  if (bytes === undefined || bytes.length < 2 * SIZES.hash) {
+  if (bytes === undefined || bytes.length < ID_AND_SEED_BYTES) {
     throw new WaypostError('invalid-url', 'the document URL is incomplete', {
       hint: `Ask for the whole URL, which ends in ${MARK} followed by a long code.`,
     })
   }
 
-  const name = new TextDecoder().decode(bytes.subarray(2 * SIZES.hash)).slice(0, NAME_LENGTH_MAX)
-  return { id: bytes.slice(0, SIZES.hash), seed: bytes.slice(SIZES.hash, 2 * SIZES.hash), name }
+  const id = bytes.slice(0, SIZES.hash)
+  const seed = bytes.slice(SIZES.hash, ID_AND_SEED_BYTES)
+  const name = new TextDecoder().decode(bytes.subarray(ID_AND_SEED_BYTES))
+
+  return { id, seed, name: name.slice(0, NAME_LENGTH_MAX) }
 }

@@ -2,14 +2,12 @@
 // document (early-document.ts) at first, and follows an ordinary handle once the client has one.
 
 import type { Doc, Transaction } from 'yjs'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { OpenHandle, type Waypost } from '../core/index.ts'
 import { Shared } from '../core/internals.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
-import { checkSettings, targetOf } from './arguments.ts'
+import { checkSettings, parseTarget } from './arguments.ts'
 import {
   type ClientDocument,
   createDocumentApi,
@@ -17,7 +15,7 @@ import {
   type DocumentSource,
   documentsOfHandles,
 } from './document-api.ts'
-import { formatUrl } from './document-url.ts'
+import { formatUrl, parseId } from './document-url.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { openEarlyDocument } from './early-documents.ts'
 import { loadCalls, waitWithin } from './load.ts'
@@ -29,7 +27,7 @@ export async function openWhileConnecting(
   document: unknown,
   options: DocumentOptions,
 ): Promise<SharedDocument> {
-  const target = targetOf(document)
+  const target = parseTarget(document)
   const { password } = checkSettings(options, target.url)
   const { timeoutMs, signal, presence, ...settings } = options
 
@@ -48,7 +46,7 @@ export async function openWhileConnecting(
 
   const start = () => Promise.all([connecting, loadCalls()])
   if (early !== undefined) {
-    const url = formatUrl({ id: fromBase64url(early.id) ?? NO_BYTES, room: target.room })
+    const url = formatUrl({ id: parseId(early.id), room: target.room })
     const { api } = new EarlyHandle(early, url, async (closed) => {
       await sleep(0) // The application shows the stored content first.
       const [waypost, calls] = await start()

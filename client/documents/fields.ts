@@ -4,12 +4,10 @@
 // that exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
 
+import type { Map as YMap } from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { checkChoice, checkOptions, Listeners } from '../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'
-
-/** A version is stored in the slot `<Yjs client id>/<key>`. */
-const keyOf = (slot: string) => slot.slice(slot.indexOf('/') + 1)
 
 /**
  * Versions with a timestamp further in the future than this do not advance this device's logical
@@ -17,11 +15,7 @@ const keyOf = (slot: string) => slot.slice(slot.indexOf('/') + 1)
  */
 const CLOCK_AHEAD_MAX_MS = 10 * 60_000
 
-interface Version {
-  /**
-   * Encoded as CBOR, like messages, so that types are preserved and every reader gets its own copy.
-   */
-  readonly value: Uint8Array
+interface Timestamp {
   readonly atMs: number
   /**
    * Breaks ties between writes in the same millisecond, and orders writes from a device whose clock
@@ -30,8 +24,15 @@ interface Version {
   readonly counter: number
 }
 
-const newestFirst = (one: Version, other: Version) =>
-  other.atMs - one.atMs || other.counter - one.counter
+interface Version extends Timestamp {
+  /** Encoded as CBOR, so that types are preserved and every reader gets its own copy. */
+  readonly value: Uint8Array
+}
+
+interface FieldEvents<T> {
+  change(key: string): void
+  conflict(key: string, versions: T[]): void
+}
 
 /**
  * Returns a key-value view of a document, and lets you choose how concurrent writes are resolved.
@@ -55,62 +56,37 @@ export function fields<T>(
   }
 
   const map = doc.getMap<Version>(name)
-  const listeners = new Listeners<{
-    change(key: string): void
-    conflict(key: string, versions: T[]): void
-  }>('fields', ['change', 'conflict'])
-  const slotsOf = (key: string) => [...map.entries()].filter(([slot]) => keyOf(slot) === key)
-  const versionsOf = (key: string) =>
-    slotsOf(key)
-      .sort(
-        ([slot, one], [otherSlot, other]) => newestFirst(one, other) || (slot < otherSlot ? -1 : 1),
-      )
-      .map(([, { value }]) => decodeCbor(value)[0] as T)
-
-  const keys = () => [...new Set([...map.keys()].map(keyOf))].sort()
-  const remove = (key: string) => {
-    for (const [slot] of slotsOf(key)) {
-      map.delete(slot)
-    }
-  }
+  const listeners = new Listeners<FieldEvents<T>>('fields', ['change', 'conflict'])
 
   const reportConflict = (key: string) => {
-    const versions = conflict === 'ask' ? versionsOf(key) : []
-    if (versions.length > 1) {
-      listeners.emit('conflict', key, versions)
+    const values = conflict === 'ask' ? readValues<T>(map, key) : []
+    if (values.length > 1) {
+      listeners.emit('conflict', key, values)
     }
   }
 
   map.observe(({ keysChanged }) => {
-    for (const key of new Set([...keysChanged].map(keyOf))) {
+    for (const key of toKeys(keysChanged)) {
       listeners.emit('change', key)
       reportConflict(key)
     }
   })
 
+  const keys = () => toKeys(map.keys()).sort()
+
   return {
     get(key) {
-      const versions = versionsOf(key)
-      return versions.length > 1 && typeof conflict === 'function'
-        ? conflict(versions)
-        : versions[0]
+      const values = readValues<T>(map, key)
+      return values.length > 1 && typeof conflict === 'function' ? conflict(values) : values[0]
     },
     set(key, value) {
-      const nowMs = Date.now()
-      const [latest] = [...map.values()]
-        .filter(({ atMs }) => atMs <= nowMs + CLOCK_AHEAD_MAX_MS)
-        .sort(newestFirst)
-      const clock =
-        latest && latest.atMs >= nowMs
-          ? { atMs: latest.atMs, counter: latest.counter + 1 }
-          : { atMs: nowMs, counter: 0 }
-      const version = { value: encodeCbor([value], 'set: value'), ...clock }
+      const version = { value: encodeCbor([value], 'set: value'), ...nextTimestamp(map) }
       doc.transact(() => {
-        remove(key)
+        deleteVersions(map, key)
         map.set(`${doc.clientID}/${key}`, version)
       })
     },
-    delete: (key) => doc.transact(() => remove(key)),
+    delete: (key) => doc.transact(() => deleteVersions(map, key)),
     keys,
     on(event, listener) {
       // Report existing conflicts to the first listener.
@@ -121,4 +97,48 @@ export function fields<T>(
       return listeners.add(event, listener)
     },
   }
+}
+
+/** A version is stored in the slot `<Yjs client id>/<key>`. */
+function toKey(slot: string): string {
+  return slot.slice(slot.indexOf('/') + 1)
+}
+
+function toKeys(slots: Iterable<string>): string[] {
+  return [...new Set(Array.from(slots, toKey))]
+}
+
+function findSlots(map: YMap<Version>, key: string): string[] {
+  return [...map.keys()].filter((slot) => toKey(slot) === key)
+}
+
+/** Returns a key's values, newest first. The slots break a tie in the same way on every device. */
+function readValues<T>(map: YMap<Version>, key: string): T[] {
+  const slots = findSlots(map, key).sort()
+  const versions = slots.map((slot) => map.get(slot) as Version).sort(newestFirst)
+
+  return versions.map(({ value }) => decodeCbor(value)[0] as T)
+}
+
+function deleteVersions(map: YMap<Version>, key: string): void {
+  for (const slot of findSlots(map, key)) {
+    map.delete(slot)
+  }
+}
+
+/** Returns a timestamp that is later than every plausible one in the map. */
+function nextTimestamp(map: YMap<Version>): Timestamp {
+  const nowMs = Date.now()
+  const plausible = [...map.values()].filter(({ atMs }) => atMs <= nowMs + CLOCK_AHEAD_MAX_MS)
+  const [latest] = plausible.sort(newestFirst)
+
+  if (latest === undefined || latest.atMs < nowMs) {
+    return { atMs: nowMs, counter: 0 }
+  }
+
+  return { atMs: latest.atMs, counter: latest.counter + 1 }
+}
+
+function newestFirst(one: Timestamp, other: Timestamp): number {
+  return other.atMs - one.atMs || other.counter - one.counter
 }

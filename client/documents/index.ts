@@ -98,11 +98,14 @@ export async function openDocument(
     return openWhileConnecting(source, documentOrOptions, options)
   }
 
-  const given = isRoom(source) ? ((documentOrOptions ?? {}) as DocumentOptions) : options
-  const { result: calls, rest } = await waitWithin('openDocument', given, loadCalls)
-  return isRoom(source)
-    ? calls.openJoinedRoom(source, rest)
-    : calls.openDocument(source as Waypost, documentOrOptions, rest)
+  if (isRoom(source)) {
+    const roomOptions = (documentOrOptions ?? {}) as DocumentOptions
+    const { result: calls, rest } = await waitWithin('openDocument', roomOptions, loadCalls)
+    return calls.openJoinedRoom(source, rest)
+  }
+
+  const { result: calls, rest } = await waitWithin('openDocument', options, loadCalls)
+  return calls.openDocument(source as Waypost, documentOrOptions, rest)
 }
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
@@ -148,7 +151,11 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   const stopped = new AbortController()
   loadCalls()
     .then((calls) => calls.watchDocuments(waypost, listener, stopped.signal))
-    .catch((error) => stopped.signal.aborted || listener([], error))
+    .catch((error) => {
+      if (!stopped.signal.aborted) {
+        listener([], error)
+      }
+    })
 
   return () => stopped.abort()
 }

@@ -4,8 +4,8 @@
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { getReplacement } from '../core/internals.ts'
-import { SUCCESSOR } from './device-log.ts'
-import { memberOf } from './document-access.ts'
+import { MARK, SUCCESSOR } from './device-log.ts'
+import { deriveMemberKeys } from './document-access.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 
@@ -18,11 +18,10 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
 
   // Without a user directory, this is how a new device learns that it must look names up in the
   // catalogue.
-  if (
-    doc.getMap('flags').has('isInherited') &&
-    !(await host.storage.get(SUCCESSOR + host.self.id))
-  ) {
-    await host.storage.commit(new Map([[SUCCESSOR + host.self.id, Uint8Array.of(1)]]))
+  const successorKey = SUCCESSOR + host.self.id
+  const isInherited = doc.getMap('flags').has('isInherited')
+  if (isInherited && !(await host.storage.get(successorKey))) {
+    await host.storage.commit(new Map([[successorKey, MARK]]))
   }
 
   const doneKey = `inherited/${host.self.id}`
@@ -30,44 +29,50 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
     return
   }
 
-  const [items, origins] = [doc.getMap<Partial<CatalogueNote>>('documents'), doc.getMap('origins')]
   for (const identity of getReplacement(host).former) {
     const id = await documentId(host.suite.hash, identity.bytes, CATALOGUE_SALT)
-    const old = await documents.load(
-      { id, self: await memberOf(host, id, identity) },
-      { doc: new Y.Doc(), schema: 0 },
-    )
+    const self = await deriveMemberKeys(host, id, identity)
+    const old = await documents.load({ id, self }, { doc: new Y.Doc(), schema: 0 })
     await old.close()
 
-    const names = new Set([...items.values()].filter(isOwn).map(({ name }) => name))
-    for (const [key, origin] of old.doc.getMap('origins')) {
-      if (!origins.has(key)) {
-        origins.set(key, origin)
-      }
-    }
-
-    for (const [key, item] of old.doc.getMap<CatalogueNote>('documents')) {
-      if (items.get(key)?.name !== undefined) {
-        continue
-      }
-
-      // If the name already leads to another document, this one is still listed under it, but opens
-      // only by its URL.
-      const { name, ...nameless } = item
-      const isTaken = isOwn(item) && names.has(name)
-      if (isTaken) {
-        origins.set(key, { name })
-      }
-
-      items.set(key, { ...(isTaken ? nameless : item), ...items.get(key) })
-    }
+    copyCatalogue(old.doc, doc)
   }
 
   doc.getMap('flags').set('isInherited', true)
   await device.commit()
 
   if (device.isStored) {
-    await host.storage.commit(new Map([[doneKey, Uint8Array.of(1)]]))
+    await host.storage.commit(new Map([[doneKey, MARK]]))
+  }
+}
+
+/** Adds what the new catalogue lacks, and overwrites nothing. */
+function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
+  const items = current.getMap<Partial<CatalogueNote>>('documents')
+  const origins = current.getMap('origins')
+  const usedNames = new Set([...items.values()].filter(isOwn).map(({ name }) => name))
+
+  for (const [id, origin] of old.getMap('origins')) {
+    if (!origins.has(id)) {
+      origins.set(id, origin)
+    }
+  }
+
+  for (const [id, item] of old.getMap<CatalogueNote>('documents')) {
+    if (items.get(id)?.name !== undefined) {
+      continue
+    }
+
+    // If the name already leads to another document, this one is still listed under it, but opens
+    // only by its URL.
+    const { name, ...nameless } = item
+    const isNameTaken = isOwn(item) && usedNames.has(name)
+    if (isNameTaken) {
+      origins.set(id, { name })
+    }
+
+    const inherited = isNameTaken ? nameless : item
+    items.set(id, { ...inherited, ...items.get(id) })
   }
 }
 

@@ -14,7 +14,7 @@ export function preloadCalls(): void {
   setTimeout(() => loadCalls().catch(() => {}), PRELOAD_DELAY_MS)
 }
 
-/** Waits within a call's limits, and returns its options with the time that is left. */
+/** Runs one step of a call within its limits. `rest` has its options, with the time left. */
 export async function waitWithin<Result, Options extends CallOptions>(
   what: string,
   options: Options,

@@ -1,217 +1,24 @@
 // Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and
 // checkpoints that we send to the edge.
 
-import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
-import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
   blobBody,
   blobOf,
-  encodeLogEntry,
   isEdit,
   LOG_START,
   type LogEntry,
   type LogPosition,
   positionOf,
 } from '../../protocol/documents/entry.ts'
-import {
-  type DocumentFrame,
-  documentFrame,
-  ENTRY_LIST,
-  type LogPage,
-  RESULTS,
-  type RequestResult,
-  VERSION_PAGE,
-  type VersionPage,
-} from '../../protocol/documents/frames.ts'
+import type { LogPage, RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
+import { type InTurn, type LogConnection, SyncFailure } from './log-connection.ts'
 import type { Membership } from './membership.ts'
-import type { DocumentProblem } from './problems.ts'
 import { decodeUpdate, mergeLog, withoutHarmful } from './updates.ts'
-
-/**
- * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
- * short delay.
- */
-export class SyncFailure extends Error {
-  readonly problem: DocumentProblem | undefined
-
-  constructor(problem?: DocumentProblem) {
-    super(problem)
-    this.problem = problem
-  }
-}
-
-/** Runs one step of a longer exchange, once the connection is free for it. */
-export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
-
-/** The requests whose response can be as large as a part of a blob. */
-const DOWNLOADS: readonly DocumentFrame['kind'][] = [
-  'download',
-  'downloadCheckpoint',
-  'readVersion',
-]
-
-type Send = (frame: Uint8Array, responseBytes?: number) => void
-
-/** Matches requests to responses on one socket. A request rejects if the socket is lost. */
-export class LogConnection {
-  isOpen = true
-  downloadedParts = 0
-  readonly pages = { received: 0, read: 0, beforeStale: 0, beforeResult: 0 }
-  readonly #send: Send
-  #response: PromiseWithResolvers<DocumentFrame> | undefined
-
-  constructor(send: Send) {
-    this.#send = send
-  }
-
-  /**
-   * True if the edge rejected a request as stale, and the client has not yet read the log pages
-   * that arrived before that rejection.
-   */
-  get isBehind(): boolean {
-    return this.pages.read < this.pages.beforeStale
-  }
-
-  /** True once the client has read the pages that arrived before the edge's latest response. */
-  get hasReadToResult(): boolean {
-    return this.pages.read >= this.pages.beforeResult
-  }
-
-  /**
-   * Throws if the socket has been lost, which stops this connection's tasks from making further
-   * changes.
-   */
-  check(): void {
-    if (!this.isOpen) {
-      throw new SyncFailure()
-    }
-  }
-
-  send(frame: Uint8Array): void {
-    if (this.isOpen) {
-      this.#send(frame)
-    }
-  }
-
-  requestPage(readFrame: Uint8Array): void {
-    if (this.isOpen) {
-      this.#send(readFrame, CHUNK_BYTES)
-    }
-  }
-
-  receiveResult(frame: DocumentFrame): void {
-    if (RESULTS[frame.number] === 'stale') {
-      this.pages.beforeStale = this.pages.received
-    }
-
-    this.pages.beforeResult = this.pages.received
-    this.#response?.resolve(frame)
-  }
-
-  close(): void {
-    this.isOpen = false
-    this.#response?.reject(new SyncFailure())
-  }
-
-  /** Resolves once everything that the edge had sent before this call has arrived. */
-  async barrier(): Promise<void> {
-    await this.#request('barrier', 0, NO_BYTES)
-  }
-
-  /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
-  async append(
-    entry: LogEntry,
-    blob?: Uint8Array,
-    unreadSeq = 0,
-    inTurn: InTurn = (step) => step(),
-  ): Promise<RequestResult | undefined> {
-    const request = async (kind: DocumentFrame['kind'], number: number, payload: Uint8Array) => {
-      const response = await inTurn(() => this.#request(kind, number, payload))
-      return RESULTS[response.number]
-    }
-    const append = () => request('append', unreadSeq, encodeLogEntry(entry))
-
-    const result = await append()
-    if (result !== 'needs-blob' || blob === undefined) {
-      return result
-    }
-
-    for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
-      const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
-      const uploaded = await request('upload', index, part)
-      if (uploaded !== 'ok') {
-        return uploaded
-      }
-    }
-
-    return append()
-  }
-
-  async appendRun(run: readonly LogEntry[]): Promise<RequestResult | undefined> {
-    const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
-    const { number } = await this.#request('appendRun', 0, payload)
-    return RESULTS[number]
-  }
-
-  async readVersion(dateMs: number, afterSeq: number): Promise<VersionPage> {
-    const { number, payload } = await this.#request('readVersion', afterSeq, encode(u64, dateMs))
-    if (RESULTS[number] !== 'ok') {
-      throw new WaypostError('not-allowed', 'only an admin can read earlier versions')
-    }
-
-    if (payload.length === 0) {
-      throw new WaypostError(
-        'not-found',
-        'the edge has no version of the document that is so old',
-        {
-          hint: 'Try a later date.',
-        },
-      )
-    }
-
-    return decode(VERSION_PAGE, payload)
-  }
-
-  /** Downloads the blob of a large edit or a checkpoint. The caller must check the hash. */
-  async download(seq: number, entry: LogEntry): Promise<Uint8Array> {
-    const { length } = blobOf(entry)
-    const parts: Uint8Array[] = []
-    while (parts.length * CHUNK_BYTES < Math.min(length, BLOB_BYTES_MAX)) {
-      const { number, payload } = await this.#request(
-        entry.kind === 'checkpoint' ? 'downloadCheckpoint' : 'download',
-        seq,
-        new Writer().u32(parts.length).done(),
-      )
-
-      // A new checkpoint has replaced the blob.
-      if (RESULTS[number] !== 'ok') {
-        throw new SyncFailure()
-      }
-
-      parts.push(payload)
-      this.downloadedParts += 1
-    }
-
-    return concat(parts)
-  }
-
-  #request(
-    kind: DocumentFrame['kind'],
-    number: number,
-    payload: Uint8Array,
-  ): Promise<DocumentFrame> {
-    this.check()
-    this.#response = Promise.withResolvers()
-    this.#send(documentFrame(kind, number, payload), DOWNLOADS.includes(kind) ? CHUNK_BYTES : 0)
-
-    return this.#response.promise
-  }
-}
 
 /** The content of an earlier version, and when the edge stored the last part of it. */
 export interface StoredVersion {
@@ -225,7 +32,7 @@ export interface MergedLog {
   readonly position: LogPosition
 }
 
-const sourceOf = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
+const toSource = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
 export class LogContent {
   readonly #hash: Hash
@@ -257,7 +64,8 @@ export class LogContent {
     let highest = 0
 
     for (const { source } of this.#device.rows) {
-      if ((slots[source.signer]?.until ?? 0) > version) {
+      const isByCurrentMember = (slots[source.signer]?.until ?? 0) > version
+      if (isByCurrentMember) {
         highest = Math.max(highest, source.schema)
       }
     }
@@ -271,6 +79,8 @@ export class LogContent {
     const device = this.#device
     const checkpoint =
       page.checkpoint.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
+
+    // The page must continue our log, unless it replaces it.
     let position: LogPosition = page.isRestart ? (checkpoint ?? LOG_START) : device.position
     if (page.after !== position.seq) {
       throw new SyncFailure()
@@ -284,19 +94,22 @@ export class LogContent {
       const update = roster.isVoid(entry)
         ? NO_BYTES
         : await this.#open(connection, position.seq, entry)
-      rows.push({ ...position, previous, source: sourceOf(entry), update })
+      rows.push({ ...position, previous, source: toSource(entry), update })
     }
 
     connection.check()
 
     if (page.isRestart || checkpoint) {
-      device.restart(checkpoint, !page.isRestart)
+      device.restart(checkpoint, { keepsLaterRows: !page.isRestart })
     }
 
     device.extend(rows)
-    return [...(checkpoint ? [checkpoint] : []), ...rows].map(({ update }) => update)
+
+    const added = checkpoint ? [checkpoint, ...rows] : rows
+    return added.map(({ update }) => update)
   }
 
+  /** Encrypts, signs and appends an edit. A large one goes into a blob. */
   async append(
     connection: LogConnection,
     update: Uint8Array,
@@ -309,10 +122,12 @@ export class LogContent {
     }
 
     if (sealed.length <= CHUNK_BYTES) {
-      return connection.append(await membership.sign('edit', sealed, { schema }))
+      const entry = await membership.sign('edit', sealed, { schema })
+      return connection.append(entry)
     }
 
-    const body = blobBody({ hash: await this.#hash.sha256(sealed), length: sealed.length })
+    const hash = await this.#hash.sha256(sealed)
+    const body = blobBody({ hash, length: sealed.length })
     const entry = await membership.sign('largeEdit', body, { schema })
     this.#uploaded = { entryHash: entry.hash, update }
 
@@ -362,10 +177,8 @@ export class LogContent {
     }
 
     const { update, position } = merged
-    const body = blobBody(
-      { hash: await this.#hash.sha256(sealed), length: sealed.length },
-      position,
-    )
+    const hash = await this.#hash.sha256(sealed)
+    const body = blobBody({ hash, length: sealed.length }, position)
 
     // The server's slot never ends, so a writer's version would become permanent if it signed that.
     const schema = this.#membership.isServer ? 0 : this.schema
@@ -384,7 +197,8 @@ export class LogContent {
 
     const { checkpoint } = page
     if (checkpoint.length > 0) {
-      updates.push(await this.#open(connection, seq, await this.#verifyCheckpoint(checkpoint)))
+      const entry = await this.#verifyCheckpoint(checkpoint)
+      updates.push(await this.#open(connection, seq, entry))
     }
 
     while (page.entries.length > 0) {
@@ -411,11 +225,12 @@ export class LogContent {
     const { rows, pending, isOpaque } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
     const { seq, digest } = positionOf(entry)
-    if (!page.isRestart && !rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))) {
+    const endsInOurLog = rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
+    if (!page.isRestart && !endsInOurLog) {
       throw new SyncFailure('unverified')
     }
 
-    const row = { seq, digest: digest.slice(), previous: undefined, source: sourceOf(entry) }
+    const row = { seq, digest: digest.slice(), previous: undefined, source: toSource(entry) }
     if (this.#membership.roster.isVoid(entry)) {
       return { ...row, update: NO_BYTES }
     }
@@ -473,7 +288,12 @@ export class LogContent {
 
     const sealed = entry.kind === 'edit' ? entry.body : await this.#download(connection, seq, entry)
     const update = await keys.open(isEdit(entry) ? 'edit' : 'checkpoint', sealed)
-    return update && (this.#device.isOpaque || decodeUpdate(update)) ? update : NO_BYTES
+    if (update === undefined) {
+      return NO_BYTES
+    }
+
+    const isUsable = this.#device.isOpaque || decodeUpdate(update) !== undefined
+    return isUsable ? update : NO_BYTES
   }
 
   async #download(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {

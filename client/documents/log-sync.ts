@@ -26,18 +26,12 @@ import {
 import { CHUNK_BYTES, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
+import { Coverage } from './coverage.ts'
 import type { DeviceLog } from './device-log.ts'
-import {
-  type InTurn,
-  LogConnection,
-  LogContent,
-  type MergedLog,
-  type StoredVersion,
-  SyncFailure,
-} from './log-content.ts'
+import { type InTurn, LogConnection, SyncFailure } from './log-connection.ts'
+import { LogContent, type MergedLog, type StoredVersion } from './log-content.ts'
 import type { GroupAccess, Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
-import { Coverage } from './updates.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
@@ -118,6 +112,7 @@ interface SyncRequest {
 /** Ends the upload of a checkpoint that the edge no longer wants. */
 class UnwantedCheckpoint extends Error {}
 
+/** The pause before reconnecting, after a task has ended the connection without a problem. */
 const RESTART_MS = 1_000
 /** How often in a row the server may fail to supply another key of a room, before we pause. */
 const RENEWALS_MAX = 4
@@ -126,6 +121,8 @@ const RENEWALS_MAX = 4
  * Edits are stored meanwhile, and report the problem themselves once they no longer fit.
  */
 const CHECKPOINT_RETRY_MS = 300_000
+
+/** What the application is told when the edge refuses an entry. */
 const PROBLEMS: Partial<Record<RequestResult, Exclude<DocumentProblem, 'refused'>>> = {
   'over-quota': 'too-large',
   quota: 'quota',
@@ -190,6 +187,8 @@ export class LogSync {
     this.#tasks.run(() => options.membership.openKeys()).catch(options.failed)
   }
 
+  // ---- status -----------------------------------------------------------------------------------
+
   get problem(): DocumentProblem | undefined {
     if (this.#readProblem !== undefined) {
       return this.#readProblem
@@ -237,17 +236,14 @@ export class LogSync {
 
   #readFrom(version: number): Uint8Array {
     const { membership, device } = this.#options
-    const { accessKey } =
-      (this.#isGuest && membership.invitation) ||
-      (membership.former[this.#denials.length - 1] ?? membership.self)
+    const invitation = this.#isGuest ? membership.invitation : undefined
+    const formerKeys = membership.former[this.#denials.length - 1]
+    const { accessKey } = invitation ?? formerKeys ?? membership.self
 
-    return readFrame({
-      ...device.position,
-      accessKey,
-      version,
-      base: device.base,
-    })
+    return readFrame({ ...device.position, accessKey, version, base: device.base })
   }
+
+  // ---- what the replica asks for ----------------------------------------------------------------
 
   connect(): void {
     this.#socket = this.#options.connect({
@@ -284,7 +280,7 @@ export class LogSync {
   }
 
   #taskFailed(error: unknown, connection: LogConnection | undefined): void {
-    const problem = problemOf(error)
+    const problem = toProblem(error)
     if (problem === 'internal') {
       this.#options.failed(error)
     }
@@ -300,9 +296,11 @@ export class LogSync {
    */
   sendDue(isUrgent = false): Promise<void> {
     const connection = this.#connection
-    return connection
-      ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection)
-      : this.#tasks.settled()
+    if (connection === undefined) {
+      return this.#tasks.settled()
+    }
+
+    return this.enqueue(() => this.#sendDue(connection, isUrgent), connection)
   }
 
   /**
@@ -312,17 +310,19 @@ export class LogSync {
   readVersion(dateMs: number): Promise<StoredVersion | undefined> {
     return this.#tasks.run(async () => {
       const connection = this.#connection
+      if (connection === undefined || !this.isSynced) {
+        return undefined
+      }
+
       try {
-        return connection && this.isSynced
-          ? await this.#content.readVersion(connection, dateMs)
-          : undefined
+        return await this.#content.readVersion(connection, dateMs)
       } catch (error) {
-        const problem = problemOf(error)
+        const problem = toProblem(error)
         if (problem !== undefined) {
           throw problem === 'unverified' ? problemError(problem) : error
         }
 
-        if (connection?.isOpen) {
+        if (connection.isOpen) {
           this.#pause(undefined)
         }
 
@@ -430,7 +430,8 @@ export class LogSync {
     }
 
     const atMs = Math.max(this.#dueAtMs, time.nowMs() + APPEND_DELAY_MS)
-    if (device.pending.size > 0 && atMs < (this.#alarm?.atMs ?? Number.POSITIVE_INFINITY)) {
+    const alarmAtMs = this.#alarm?.atMs ?? Number.POSITIVE_INFINITY
+    if (device.pending.size > 0 && atMs < alarmAtMs) {
       this.#setAlarm(atMs, () => void this.sendDue())
     }
   }
@@ -479,6 +480,8 @@ export class LogSync {
     this.#isOutdated ||= highest > this.#toleratedSchema
   }
 
+  // ---- reading ----------------------------------------------------------------------------------
+
   #receive(frame: DocumentFrame): void {
     const connection = this.#connection
     const { kind, number, payload } = frame
@@ -487,29 +490,38 @@ export class LogSync {
       return
     }
 
-    if (kind === 'page') {
-      connection.pages.received++
-    }
-
-    if (kind === 'page' && this.#isCurrent) {
-      this.#options.appends.logGrew(this.#options.time.nowMs())
-    }
-
-    if (kind === 'result') {
-      connection.receiveResult(frame)
-    } else if (kind === 'page') {
-      void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
-    } else if (kind === 'denied') {
-      void this.enqueue(() => this.#denied(connection, frame), connection)
-    } else if (kind === 'checkpointWanted') {
-      this.#startCheckpoint(connection, number)
-    } else {
-      this.#options.live(frame)
+    switch (kind) {
+      case 'result':
+        connection.receiveResult(frame)
+        break
+      case 'page':
+        this.#receivePage(connection, payload)
+        break
+      case 'denied':
+        void this.enqueue(() => this.#denied(connection, frame), connection)
+        break
+      case 'checkpointWanted':
+        this.#startCheckpoint(connection, number)
+        break
+      default:
+        this.#options.live(frame)
     }
   }
 
+  #receivePage(connection: LogConnection, payload: Uint8Array): void {
+    const { appends, time } = this.#options
+    connection.pages.received++
+
+    if (this.#isCurrent) {
+      appends.logGrew(time.nowMs())
+    }
+
+    void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
+  }
+
+  /** Reads a page: first its roster, then our keys in that roster, and finally its content. */
   async #read(connection: LogConnection, page: LogPage): Promise<void> {
-    const { membership, device } = this.#options
+    const { membership } = this.#options
     const { roster } = membership
     connection.pages.read++
 
@@ -517,6 +529,7 @@ export class LogSync {
       this.#isCurrent = false
     }
 
+    // Our roster must reach the edge's version, and then be the same chain.
     if (!(await membership.add(page.roster))) {
       throw this.#rosterFailure('unverified')
     }
@@ -537,7 +550,9 @@ export class LogSync {
       return this.#readDeleted(connection, page)
     }
 
-    if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
+    const hasEdgeMoreEnvelopes =
+      page.version === roster.version && page.completeVersion > roster.completeVersion
+    if (hasEdgeMoreEnvelopes) {
       return connection.send(this.#readFrom(roster.completeVersion))
     }
 
@@ -563,7 +578,14 @@ export class LogSync {
     }
 
     this.#renewals = 0
+    await this.#readContent(connection, page)
+  }
 
+  async #readContent(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership, device } = this.#options
+    const { roster } = membership
+
+    // A removal has invalidated rows that we had accepted, so we read the log from its beginning.
     if (this.#content.hasVoidRows) {
       device.dropHarmful()
       device.restart()
@@ -572,7 +594,8 @@ export class LogSync {
     }
 
     const updates = await this.#content.read(connection, page)
-    this.#readProblem = this.refusal = undefined
+    this.#readProblem = undefined
+    this.refusal = undefined
     this.#reviewPendingEdits(page)
     this.#options.apply(updates)
 
@@ -584,6 +607,7 @@ export class LogSync {
       this.#noteSchemaOfRoom()
     }
 
+    // The edge may lack roster entries or envelopes that we have.
     if (page.version < roster.version) {
       return this.#uploadRoster(connection, page.version)
     }
@@ -638,6 +662,9 @@ export class LogSync {
     }
   }
 
+  // ---- gaining access ---------------------------------------------------------------------------
+
+  /** Uses the invitation with which we have read the roster, and then reads as a member. */
   async #join(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership } = this.#options
     await this.#uploadRoster(connection, page.version)
@@ -663,27 +690,30 @@ export class LogSync {
   async #takeOver(connection: LogConnection, page: LogPage, entry: LogEntry): Promise<never> {
     await this.#uploadRoster(connection, page.version)
     const result = await connection.append(entry)
+
     throw new SyncFailure(result === 'not-allowed' ? 'refused' : result && PROBLEMS[result])
   }
 
+  /** The edge has refused our access key. We try the next one that we have, if any. */
   async #denied(
     connection: LogConnection,
     { number: version, payload }: DocumentFrame,
   ): Promise<void> {
     const { membership } = this.#options
+    const denial = DENIALS[payload[0] ?? 0]
     this.#isCurrent = false
 
     if (membership.group !== undefined) {
-      const hasWrongRole = DENIALS[payload[0] ?? 0] === 'wrong-role'
+      const hasWrongRole = denial === 'wrong-role'
       return this.#renewGroup(connection, membership.group, hasWrongRole ? undefined : version)
     }
 
     if (version < membership.roster.version) {
       await this.#uploadRoster(connection, version)
     } else if (membership.invitation === undefined) {
-      const { length } = membership.former
-      const denial = DENIALS[payload[0] ?? 0]
-      const isLast = this.#denials.push(denial) > length + 1 || length === 0
+      this.#denials.push(denial)
+      const formerCount = membership.former.length
+      const isLast = formerCount === 0 || this.#denials.length > formerCount + 1
 
       // If our own key has been replaced, the user is still a member, so the document must stay in
       // the user's list.
@@ -691,9 +721,9 @@ export class LogSync {
         return this.#pause('refused', replacedRefusal())
       }
 
-      const isRemoved = this.#denials.some((each) => each !== 'unknown')
       if (isLast) {
-        throw new SyncFailure(isRemoved ? 'removed' : 'refused')
+        const wasMember = this.#denials.some((reason) => reason !== 'unknown')
+        throw new SyncFailure(wasMember ? 'removed' : 'refused')
       }
     } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's
@@ -767,16 +797,18 @@ export class LogSync {
    * the edge has lost data.
    */
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
-    for (const run of splitIntoRuns(this.#options.membership.roster.entries.slice(version))) {
+    const missing = this.#options.membership.roster.entries.slice(version)
+
+    for (const run of splitIntoRuns(missing)) {
       const result = await connection.appendRun(run)
       if (result === 'stale') {
         return
       }
 
       if (result !== 'ok') {
-        throw this.#rosterFailure(
-          result === 'over-quota' ? 'too-large' : result === 'quota' ? result : 'refused',
-        )
+        const isOutOfSpace = result === 'over-quota' || result === 'quota'
+        const problem = isOutOfSpace ? PROBLEMS[result] : undefined
+        throw this.#rosterFailure(problem ?? 'refused')
       }
     }
   }
@@ -803,8 +835,15 @@ export class LogSync {
     this.#options.conflictChanged(hasConflict)
   }
 
+  // ---- writing ----------------------------------------------------------------------------------
+
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
-    if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) {
+    if (!this.#isCurrent || connection.isBehind) {
+      return
+    }
+
+    // After a change of the roster, the edge sends a page, and reading that brings us back here.
+    if (await this.#changeRoster(connection)) {
       return
     }
 
@@ -888,6 +927,8 @@ export class LogSync {
     const { membership, device, dateMs } = this.#options
     const append = (entry: LogEntry) => connection.append(entry, undefined, device.position.seq + 1)
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
+
+    // Joining and rotating the keys happen without a call from the application.
     const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
     const dueResult = due && (await append(due))
     this.rotationResult = due?.kind === 'remove' ? dueResult : undefined
@@ -902,7 +943,11 @@ export class LogSync {
 
     // A member could show us a `leave` that the edge never gets, and its removal would then seem to
     // be done.
-    for (const task of membership.isConfirmed ? this.rosterTasks : []) {
+    if (!membership.isConfirmed) {
+      return false
+    }
+
+    for (const task of this.rosterTasks) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
 
@@ -912,7 +957,7 @@ export class LogSync {
       } else if (isChange(result)) {
         return true
       } else if (result !== undefined) {
-        task.reject(refusalOf(result))
+        task.reject(refusedChangeError(result))
       }
 
       task.resolve()
@@ -968,6 +1013,8 @@ export class LogSync {
     }
   }
 
+  // ---- disconnecting ----------------------------------------------------------------------------
+
   #lost(): void {
     this.isSynced = false
     this.#isCurrent = false
@@ -984,6 +1031,7 @@ export class LogSync {
     this.#lost()
   }
 
+  /** Disconnects, and connects again after `waitMs` unless the problem is permanent. */
   #pause(
     problem: DocumentProblem | undefined,
     refusal?: Refusal,
@@ -1019,7 +1067,7 @@ export class LogSync {
   }
 }
 
-function problemOf(error: unknown): DocumentProblem | undefined {
+function toProblem(error: unknown): DocumentProblem | undefined {
   if (error instanceof SyncFailure) {
     return error.problem
   }
@@ -1032,15 +1080,9 @@ function problemOf(error: unknown): DocumentProblem | undefined {
 }
 
 function missingKeysRefusal(): Refusal {
-  const error = new WaypostError(
-    'unverified',
-    "the edge sent the roster without this member's keys",
-    {
-      hint: 'They come back when a member who has them opens the document.',
-    },
-  )
-
-  return { error, isPermanent: false }
+  const message = "the edge sent the roster without this member's keys"
+  const hint = 'They come back when a member who has them opens the document.'
+  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
 function deniedKeyRefusal(): Refusal {
@@ -1062,14 +1104,16 @@ function replacedRefusal(): Refusal {
   return { error, isPermanent: false }
 }
 
-function refusalOf(result: RequestResult): WaypostError {
+function refusedChangeError(result: RequestResult): WaypostError {
   if (result === 'quota') {
     return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
   }
 
-  return result === 'over-quota'
-    ? new WaypostError('too-large', 'the document is full', {
-        hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
-      })
-    : new WaypostError('not-allowed', 'the edge refused the change')
+  if (result === 'over-quota') {
+    return new WaypostError('too-large', 'the document is full', {
+      hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
+    })
+  }
+
+  return new WaypostError('not-allowed', 'the edge refused the change')
 }

@@ -1,7 +1,7 @@
 // The history of a mail channel, which is kept in one of the user's private documents.
 //
-// All of the user's devices receive a message and file it under the same key, so it is stored once.
-// What changes later is kept in maps of its own, where a device that files it late cannot undo it.
+// All of the user's devices receive a message and store it under the same key, so it is stored once.
+// What changes later is kept in maps of its own, where a device that stores it late cannot undo it.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -100,7 +100,7 @@ interface StoredMessage<Content> {
 
 const ownKey = (messageId: string) => `sent ${messageId}`
 
-/** Files the channel's messages and receipts in the document, until that closes. */
+/** Stores the channel's messages and receipts in the document, until that closes. */
 export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel<Content>
@@ -121,8 +121,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     this.#deleted = doc.getMap<true>('deleted')
     signal.throwIfAborted()
 
-    // A device that had not heard of a deletion may have filed the message again.
-    for (const key of [...this.#stored.keys()].filter((key) => this.#deleted.has(key))) {
+    // A device that did not know of a deletion may have stored the message again.
+    const revived = [...this.#stored.keys()].filter((key) => this.#deleted.has(key))
+    for (const key of revived) {
       this.delete(key)
     }
 
@@ -172,7 +173,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const sending = this.#channel.send(content, { to: { userId } })
     const key = ownKey(sending.id)
-    this.#file(key, { userId, isOwn: true, content, sentAtMs: Date.now() })
+    this.#store(key, { userId, isOwn: true, content, sentAtMs: Date.now() })
 
     try {
       await sending
@@ -189,7 +190,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   markRead(userId: string | undefined): void {
     this.#document.signal.throwIfAborted()
 
-    const unread = this.messages.filter((each) => each.userId === userId && each.state === 'unread')
+    const unread = this.messages.filter(
+      (message) => message.userId === userId && message.state === 'unread',
+    )
     this.#document.doc.transact(() => {
       for (const { id } of unread) {
         this.#states.set(id, 'read')
@@ -215,14 +218,14 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const stopMessages = this.#channel.on('message', async (content, { id, from, to, sentAt }) => {
       const isOwn = to !== undefined
       const key = isOwn ? ownKey(id) : `received ${from.userId ?? from.id} ${id}`
-      this.#file(key, { userId: (to ?? from).userId, isOwn, content, sentAtMs: sentAt.getTime() })
+      this.#store(key, { userId: (to ?? from).userId, isOwn, content, sentAtMs: sentAt.getTime() })
 
       // Mail is deleted once its listener has finished.
-      await this.#saved()
+      await this.#waitUntilSaved()
     })
 
     const stopReceipts = this.#channel.on('receipt', ({ id, state }) => {
-      // `read` only means that the recipient's history has filed the message.
+      // `read` only means that the recipient's history has stored the message.
       if (this.#states.get(ownKey(id)) !== 'delivered') {
         this.#states.set(ownKey(id), state === 'read' ? 'delivered' : state)
       }
@@ -234,14 +237,14 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
   }
 
-  #file(key: string, message: StoredMessage<Content>): void {
+  #store(key: string, message: StoredMessage<Content>): void {
     if (!this.#stored.has(key) && !this.#deleted.has(key)) {
       this.#stored.set(key, message)
     }
   }
 
   /** Resolves when the edits so far would survive a crash, or when closing has taken them over. */
-  async #saved(): Promise<void> {
+  async #waitUntilSaved(): Promise<void> {
     const document = this.#document
     const { promise, resolve } = Promise.withResolvers<void>()
     const check = () => {

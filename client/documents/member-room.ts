@@ -36,10 +36,12 @@ export async function joinMemberRoom(
   const members = new Map<string, Endpoint>()
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
+
   const forgetDeparted = () => {
     for (const endpoint of departed.values()) {
       const link = getLinks(host).find(endpoint)
-      if (link?.isReachable && (isInterrupted || endpoint.access === undefined)) {
+      const isEdgeOpen = endpoint.access === undefined
+      if (link?.isReachable && (isInterrupted || isEdgeOpen)) {
         continue
       }
 
@@ -54,7 +56,11 @@ export async function joinMemberRoom(
       // Use a timer rather than a microtask, so that frames already on their way can revive the
       // link first.
       if (state === 'failed') {
-        setAlarm(nowMs(), () => members.has(endpoint.connectionId) && hold(endpoint))
+        setAlarm(nowMs(), () => {
+          if (members.has(endpoint.connectionId)) {
+            hold(endpoint)
+          }
+        })
       }
     },
     leastUseful: ([oldest]) => oldest,
@@ -94,8 +100,8 @@ export async function joinMemberRoom(
       departed.set(endpoint.connectionId, endpoint)
       forgetDeparted()
     },
-    interrupted: (isNow) => {
-      isInterrupted = isNow
+    interrupted: (isNowInterrupted) => {
+      isInterrupted = isNowInterrupted
       forgetDeparted()
     },
     // Without the room we would not learn about revoked members, so stop trusting every member.

@@ -7,7 +7,7 @@
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
@@ -23,6 +23,7 @@ import {
   encodeLogEntry,
   encodeMemberRecord,
   type GroupRole,
+  isLowerRole,
   type LogEntry,
   type MemberRecord,
   ROLES,
@@ -76,6 +77,13 @@ export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
   readonly signature?: Uint8Array
 }
 
+interface SignOptions {
+  readonly schema?: number
+  /** Default: this client's own keys. */
+  readonly signer?: MemberKeys
+  readonly envelopes?: readonly Uint8Array[]
+}
+
 export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
@@ -95,7 +103,7 @@ export class Membership {
   readonly #suite: Suite
   readonly #device: DeviceLog
   /** The slot and epoch for which `epochs` was last decrypted. */
-  #opened = ''
+  #openedFor = ''
   /** The newest version that the edge has confirmed to this device. */
   #confirmed = 0
   /** The hash of the last edit that this tab signed. */
@@ -134,6 +142,7 @@ export class Membership {
     return this.role === 'read'
   }
 
+  /** In all other documents, the creator is an admin. */
   get hasPassword(): boolean {
     return this.roster.slots[0]?.role === 'write'
   }
@@ -166,17 +175,16 @@ export class Membership {
 
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
-    return roster.slots.some(
-      (each) => each.until > (roster.epochs.at(-1)?.since ?? 0) && isFormer(each),
-    )
+    const hasCurrentKeys = ({ until }: RosterSlot) => until > roster.epochSince
+
+    return roster.slots.some((other) => hasCurrentKeys(other) && isFormer(other))
   }
 
   /** True if an entry has arrived without the envelope that this client needs. */
   get lacksEnvelope(): boolean {
     const { roster, self, invitation, former } = this
-    const [slot] = [self, invitation, ...former].flatMap(
-      (keys) => (keys && roster.find(keys.id)) ?? [],
-    )
+    const candidates = [self, invitation, ...former].filter((keys) => keys !== undefined)
+    const slot = candidates.map(({ id }) => roster.find(id)).find((found) => found !== undefined)
 
     return slot?.envelope !== undefined && roster.envelopeAt(slot.envelope) === undefined
   }
@@ -195,7 +203,8 @@ export class Membership {
     creation: DocumentAccess['creation'],
     confirmed: Uint8Array = ZERO_HASH,
   ): Promise<void> {
-    for (const entry of await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))) {
+    const entries = await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))
+    for (const entry of entries) {
       const change = this.roster.check(entry)
       if (change !== undefined) {
         this.roster.apply(entry, change)
@@ -209,9 +218,10 @@ export class Membership {
     }
 
     // The entry's content is deterministic, so every device creates the same one.
-    const record = encodeMemberRecord(await memberRecord(this.#suite, this.self))
-    const body = concat([Uint8Array.of(ROLES.indexOf(creation.role)), record, creation.salt])
-    await this.add([encodeLogEntry(await this.sign('create', body))])
+    const record = await memberRecord(this.#suite, this.self)
+    const body = beginBody(creation.role, record).bytes(creation.salt).done()
+    const entry = await this.sign('create', body)
+    await this.add([encodeLogEntry(entry)])
   }
 
   /**
@@ -229,13 +239,15 @@ export class Membership {
       const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
       const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
 
+      // An entry that we have may now come with envelopes that we lack.
       for (const entry of parsed.filter(isKnown)) {
         if (await signatures.bringsEnvelopes(entry)) {
           this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
         }
       }
 
-      for (const run of splitIntoRuns(parsed.filter((entry) => !isKnown(entry)))) {
+      const newEntries = parsed.filter((entry) => !isKnown(entry))
+      for (const run of splitIntoRuns(newEntries)) {
         for (const entry of run) {
           const change = await signatures.verifyChange(entry, run)
           if (change === undefined || isAllowed?.(entry) === false) {
@@ -279,15 +291,16 @@ export class Membership {
     return this.roster.rewind(this.#confirmed)
   }
 
+  /** Decrypts this client's keys, unless the roster has no newer ones than before. */
   async openKeys(): Promise<void> {
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
-    const name = `${slot?.number} ${slot?.envelope?.epoch}`
-    if (slot === undefined || name === this.#opened || this.lacksEnvelope) {
+    const slotAndEpoch = `${slot?.number} ${slot?.envelope?.epoch}`
+    if (slot === undefined || slotAndEpoch === this.#openedFor || this.lacksEnvelope) {
       return
     }
 
     this.epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
-    this.#opened = name
+    this.#openedFor = slotAndEpoch
   }
 
   /**
@@ -300,7 +313,7 @@ export class Membership {
 
     this.self = next.self
     this.group = next.group
-    this.#opened = ''
+    this.#openedFor = ''
   }
 
   /**
@@ -309,7 +322,7 @@ export class Membership {
   async sign(
     kind: EntryKind,
     body: Uint8Array,
-    { schema = 0, signer = this.self, envelopes = [] as readonly Uint8Array[] } = {},
+    { schema = 0, signer = this.self, envelopes = [] }: SignOptions = {},
   ): Promise<LogEntry> {
     const { roster } = this
     const isEdit = kind === 'edit' || kind === 'largeEdit'
@@ -342,15 +355,16 @@ export class Membership {
       return undefined
     }
 
-    const keys = this.#adminKeys()
+    const keys = this.#requireAdminKeys()
     this.#checkCapacity()
 
     const record = await memberRecord(this.#suite, guest)
-    const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
-    to.u32(Math.floor(nowMs / 1_000)).bytes(await this.#suite.hash.sha256(envelope))
+    const envelopeHash = await this.#suite.hash.sha256(envelope)
 
-    return this.sign('invite', to.done(), { envelopes: [envelope] })
+    const atSeconds = Math.floor(nowMs / SECOND_MS)
+    const body = beginBody(role, record).u32(atSeconds).bytes(envelopeHash).done()
+    return this.sign('invite', body, { envelopes: [envelope] })
   }
 
   /**
@@ -364,19 +378,18 @@ export class Membership {
     nowMs: number,
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
-    const keys = this.#adminKeys()
+    const keys = this.#requireAdminKeys()
     const own = this.roster.follow(identity.id)
     const previous = previousIds.flatMap((id) => this.roster.follow(id))
     const before =
       own.find((slot) => slot.role !== role) ??
-      previous.find((slot) => ROLES.indexOf(slot.role) > ROLES.indexOf(role))
+      previous.find((slot) => isLowerRole(role, slot.role))
 
     // A demotion is complete only after the rotation, because until then the member still has the
     // write key.
     if (before === undefined && own.length > 0) {
-      return [...own, ...previous].some(({ isDemoted }) => isDemoted)
-        ? this.remove(undefined, nowMs)
-        : undefined
+      const wasDemoted = [...own, ...previous].some(({ isDemoted }) => isDemoted)
+      return wasDemoted ? this.remove(undefined, nowMs) : undefined
     }
 
     if (before === this.slot) {
@@ -391,11 +404,11 @@ export class Membership {
     // another member already has.
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+    const envelopeHash = await this.#suite.hash.sha256(envelope)
     const proof = before ? NO_BYTES : (identity.signature ?? NO_BYTES)
 
-    const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
-    to.bytes(await this.#suite.hash.sha256(envelope)).bytes(proof)
-    return this.sign('add', to.done(), { envelopes: [envelope] })
+    const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
+    return this.sign('add', body, { envelopes: [envelope] })
   }
 
   async addGroup(keys: MemberKeys, role: GroupRole): Promise<LogEntry | undefined> {
@@ -404,11 +417,11 @@ export class Membership {
     }
 
     const record = await memberRecord(this.#suite, keys)
-    const envelope = await this.#adminKeys().envelopeFor({ ...record, role }, this.#lastHash)
+    const envelope = await this.#requireAdminKeys().envelopeFor({ ...record, role }, this.#lastHash)
+    const envelopeHash = await this.#suite.hash.sha256(envelope)
 
-    const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
-    to.bytes(await this.#suite.hash.sha256(envelope))
-    return this.sign('group', to.done(), { envelopes: [envelope] })
+    const body = beginBody(role, record).bytes(envelopeHash).done()
+    return this.sign('group', body, { envelopes: [envelope] })
   }
 
   async removeGroups(nowMs: number): Promise<LogEntry | undefined> {
@@ -419,12 +432,13 @@ export class Membership {
   async join(): Promise<LogEntry | undefined> {
     const { invitation, roster, slot } = this
     const offered = invitation && roster.find(invitation.id)
-    if (
-      !invitation ||
-      !offered ||
-      (slot && ROLES.indexOf(slot.role) >= ROLES.indexOf(offered.role))
-    ) {
-      return
+    if (invitation === undefined || offered === undefined) {
+      return undefined
+    }
+
+    // A member uses an invitation only to get a higher role.
+    if (slot !== undefined && !isLowerRole(slot.role, offered.role)) {
+      return undefined
     }
 
     return this.#takePlace('join', offered, invitation)
@@ -443,9 +457,8 @@ export class Membership {
     }
 
     if (slot !== undefined) {
-      return this.sign('leave', NO_BYTES, {
-        signer: ROLES.indexOf(slot.role) < ROLES.indexOf(old.role) ? self : signer,
-      })
+      const leaver = isLowerRole(slot.role, old.role) ? self : signer
+      return this.sign('leave', NO_BYTES, { signer: leaver })
     }
 
     return this.#takePlace('replace', old, signer)
@@ -457,7 +470,8 @@ export class Membership {
    */
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
     const { roster, self, signatures } = this
-    const keys = (await openEpochs(this.#suite, roster, slot, signer))[roster.epoch]
+    const epochs = await openEpochs(this.#suite, roster, slot, signer)
+    const keys = epochs[roster.epoch]
     if (keys === undefined) {
       return undefined
     }
@@ -475,8 +489,8 @@ export class Membership {
       return undefined
     }
 
-    const others = roster.active.filter((other) => other !== slot)
-    if (!others.some(({ role, invitation }) => role === 'admin' && !invitation)) {
+    const hasOtherAdmin = roster.members.some((other) => other !== slot && other.role === 'admin')
+    if (!hasOtherAdmin) {
       throw new WaypostError('not-allowed', 'the last admin cannot leave', {
         hint: 'Invite another admin first, or delete the document with `delete()`.',
       })
@@ -486,7 +500,7 @@ export class Membership {
   }
 
   async delete(): Promise<LogEntry> {
-    this.#adminKeys('delete the document')
+    this.#requireAdminKeys('delete the document')
     return this.sign('delete', NO_BYTES)
   }
 
@@ -502,56 +516,69 @@ export class Membership {
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
-    const target = id && roster.follow(id)[0]
-    if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin') {
-      return undefined
+    if (id === undefined) {
+      const isDue = roster.needsNewKeys && this.slot?.role === 'admin'
+      return isDue ? this.#rotate([], nowMs) : undefined
     }
 
-    return this.#rotate(target ? [target] : [], nowMs)
+    const [target] = roster.follow(id)
+    return target === undefined ? undefined : this.#rotate([target], nowMs)
   }
 
   async #rotate(removed: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
-    const { roster } = this
-    const old = this.#adminKeys()
-    const { active } = roster
-    const members = roster.members
-      .filter((slot) => !removed.includes(slot))
-      .map(({ number }) => number)
+    const oldKeys = this.#requireAdminKeys()
+    const { active, members } = this.roster
+    const remaining = members.filter((slot) => !removed.includes(slot)).map(({ number }) => number)
 
     // An admin knows the keys of the invitations that it created, so removing the admin also
     // cancels those invitations.
-    const isValid = ({ invitation }: RosterSlot) =>
-      !invitation ||
-      (members.includes(invitation.by) &&
-        nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
+    const isValid = ({ invitation }: RosterSlot) => {
+      if (invitation === undefined) {
+        return true
+      }
+
+      const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
+      return remaining.includes(invitation.by) && nowMs < expiresAtMs
+    }
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
+    const retained = this.#findRetainedHashes(remaining)
 
-    // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices
-    // that join later ignore them too. Without the content, we leave it to them to find those.
-    const device = this.#device
-    device.dropHarmful()
-
-    const retained = device.rows
-      .flatMap(({ source, update }) => (update.length > 0 || device.isRosterOnly ? [source] : []))
-      .filter(({ signer }) => !members.includes(signer) && !roster.isRotatedOut(signer))
-      .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
-    const to = new Writer().u16(ended.length)
-
-    for (const { number } of ended) {
-      to.u16(number)
-    }
-
-    to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
-    to.bytes(await keys.seal('previous key', old.readKey))
-
+    const previousKey = await keys.seal('previous key', oldKeys.readKey)
     const envelopes = await Promise.all(
       staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),
     )
-    to.bytes(await this.#suite.hash.sha256(concat(envelopes)))
+    const envelopesHash = await this.#suite.hash.sha256(concat(envelopes))
 
-    return this.sign('remove', to.done(), { envelopes })
+    const body = new Writer().u16(ended.length)
+    for (const { number } of ended) {
+      body.u16(number)
+    }
+
+    body.u16(retained.length).bytes(concat(retained))
+    body.bytes(previousKey).bytes(envelopesHash)
+
+    return this.sign('remove', body.done(), { envelopes })
+  }
+
+  /**
+   * Returns the hashes of the departing members' log entries, which stay valid. Entries that would
+   * damage a Y.Doc are left out, so that devices that join later ignore them too. Without the
+   * content, we leave it to them to find those.
+   */
+  #findRetainedHashes(remainingSlots: readonly number[]): Uint8Array[] {
+    const device = this.#device
+    device.dropHarmful()
+
+    const isDeparting = (signer: number) =>
+      !remainingSlots.includes(signer) && !this.roster.isRotatedOut(signer)
+
+    return device.rows
+      .filter(({ update }) => update.length > 0 || device.isRosterOnly)
+      .filter(({ source }) => isDeparting(source.signer))
+      .slice(0, RETAINED_ENTRIES_MAX)
+      .map(({ source }) => source.hash)
   }
 
   #checkCapacity(): void {
@@ -565,7 +592,7 @@ export class Membership {
     })
   }
 
-  #adminKeys(action = 'change the members'): EpochKeys {
+  #requireAdminKeys(action = 'change the members'): EpochKeys {
     if (this.slot?.role === 'admin' && this.keys !== undefined) {
       return this.keys
     }
@@ -574,4 +601,9 @@ export class Membership {
       hint: 'Ask an admin to make this change.',
     })
   }
+}
+
+/** The body of an entry that grants a role begins with that role and the member's public keys. */
+function beginBody(role: DocumentRole, record: MemberRecord): Writer {
+  return new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
 }

@@ -21,12 +21,12 @@ import {
   wallClockMs,
 } from '../core/index.ts'
 import { type Changes, getEdges, getExtensions, getRooms, REAL_TIME } from '../core/internals.ts'
-import { FOLDERS } from './device-log.ts'
+import { FOLDERS, MARK } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'
 import { PeerLinks } from './peer-links.ts'
-import { reportUncaught } from './problems.ts'
+import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
 import { Replica, type ReplicaOptions } from './replica.ts'
 import { shortcutsTo } from './shortcuts.ts'
 import { SyncedDocument } from './synced-document.ts'
@@ -127,7 +127,12 @@ export class OpenDocuments {
   private constructor(host: FeatureHost) {
     this.host = host
     host.peers.onChange((endpoint, isConnected) => {
-      this.#connected[isConnected ? 'add' : 'delete'](endpoint)
+      if (isConnected) {
+        this.#connected.add(endpoint)
+      } else {
+        this.#connected.delete(endpoint)
+      }
+
       for (const { links } of this.#open.values()) {
         links?.peerChanged(endpoint, isConnected)
       }
@@ -148,7 +153,11 @@ export class OpenDocuments {
     host.onClose(() => this.#closeAll())
 
     // Flush when the page is hidden, because it may never run again.
-    const flush = () => document.hidden && this.sendNow()
+    const flush = () => {
+      if (document.hidden) {
+        void this.sendNow()
+      }
+    }
     globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
   }
 
@@ -175,7 +184,7 @@ export class OpenDocuments {
   }
 
   isOpen(name: string): boolean {
-    return [...this.#open.values()].some((each) => each.name === name)
+    return [...this.#open.values()].some((opened) => opened.name === name)
   }
 
   /** True if an open document is responsible for the pending update with this storage key. */
@@ -272,14 +281,14 @@ export class OpenDocuments {
     }
 
     await opened.replica.discard(async () => {
-      await this.host.storage.commit(await this.#deletionsOf(opened.name, [FOLDERS.pending]))
-      const discards = this.#discardsOf(opened.name)
+      await this.host.storage.commit(await this.#listDeletions(opened.name, [FOLDERS.pending]))
+      const discards = this.#openDiscardChannel(opened.name)
       discards?.postMessage('')
       discards?.close()
     })
   }
 
-  #discardsOf(name: string): BroadcastChannel | undefined {
+  #openDiscardChannel(name: string): BroadcastChannel | undefined {
     const { self } = this.host
     const { isPersistent, network } = this.host.self
     return isPersistent ? openDiscardChannel(network, self.id, name) : undefined
@@ -291,7 +300,8 @@ export class OpenDocuments {
       return true
     }
 
-    return (await storage.list(`${FOLDERS.pending}${name}/`)).length > 0
+    const pending = await storage.list(`${FOLDERS.pending}${name}/`)
+    return pending.length > 0
   }
 
   /**
@@ -309,10 +319,14 @@ export class OpenDocuments {
     }
 
     // Another tab may have stored such edits, even if this replica has none.
-    const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsUnsent ? [] : [FOLDERS.pending])]
+    const folders: string[] = [FOLDERS.log, FOLDERS.roster]
+    if (!keepsUnsent) {
+      folders.push(FOLDERS.pending)
+    }
+
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
-        const changes = await this.#deletionsOf(name, folders)
+        const changes = await this.#listDeletions(name, folders)
         for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role]) {
           changes.set(folder + name, undefined)
         }
@@ -321,7 +335,8 @@ export class OpenDocuments {
           changes.set(key, undefined)
         }
 
-        await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
+        changes.set(FOLDERS.deleted + name, MARK)
+        await this.host.storage.commit(changes)
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
       .catch(this.host.report.failure('erasing a deleted document'))
@@ -329,7 +344,7 @@ export class OpenDocuments {
     return true
   }
 
-  async #deletionsOf(
+  async #listDeletions(
     name: string,
     folders: string[],
   ): Promise<Map<string, Uint8Array | undefined>> {
@@ -352,9 +367,12 @@ export class OpenDocuments {
     const { dropped } = this.host.report
     const name = toBase64url(access.id)
     const room = access.room?.name
+
+    // Every user may open their own catalogue, so its token needs no scope.
     const isCatalogue = access.creation?.salt === CATALOGUE_SALT
     const scope = room ?? (isCatalogue ? undefined : DOCUMENT_SCOPE + name)
     const query = room === undefined ? '' : `?${new URLSearchParams({ room })}`
+
     const ports = {
       suite,
       storage: { ...storage, commit: (changes: Changes) => this.#commitWithNotes(changes) },
@@ -383,7 +401,7 @@ export class OpenDocuments {
     closed?: () => void,
   ): Promise<SyncedDocument> {
     const opened: OpenDocument = { name: toBase64url(access.id), replica }
-    const discards = this.#discardsOf(opened.name)
+    const discards = this.#openDiscardChannel(opened.name)
     discards?.addEventListener('message', () => void replica.discard())
 
     const document = new SyncedDocument(this.host, access.id, replica, () => {
@@ -400,32 +418,7 @@ export class OpenDocuments {
       this.unreportedLosses.delete(document.id)
     }
 
-    let isGone = false
-    let wasSynced = false
-    replica.onChange = () => {
-      if (document.synced && !wasSynced) {
-        replica.device.saveCheckedDate(wallClockMs())
-      }
-
-      wasSynced = document.synced
-      replica.device.saveRole(document.role)
-
-      const { problem } = replica.log
-
-      // A device log that is already frozen means that the application has called
-      // `discardUnsent()`.
-      if (problem === 'deleted') {
-        isGone ||= this.#erase(access, replica, document.isDeleting || replica.device.isFrozen)
-      }
-
-      if (problem === 'removed' && !isGone) {
-        isGone = true
-        this.note(access, { isRemoved: true, isDeleted: false })
-      }
-
-      opened.links?.joinRoomIfShared()
-      document.report()
-    }
+    this.#followChanges(access, document, opened)
 
     try {
       this.host.signal.throwIfAborted()
@@ -437,7 +430,7 @@ export class OpenDocuments {
       const { group, roster, slot } = replica.membership
       const isNew = group === undefined ? slot === undefined : roster.version === 0
       if (isNew) {
-        await join(document, access, limits)
+        await waitForAdmission(document, access, limits)
       }
     } catch (error) {
       await document.close()
@@ -450,6 +443,38 @@ export class OpenDocuments {
   #isHidden({ id, userId }: Contact): boolean {
     const isImpostor = userId !== undefined && getExtensions(this.host).isImpostor?.(userId, id)
     return isImpostor || this.host.peers.isBlocked(id as PeerId)
+  }
+
+  /** Records on this device what the replica learns about its access, and reports its status. */
+  #followChanges(access: DocumentAccess, document: SyncedDocument, opened: OpenDocument): void {
+    const { replica } = opened
+    const { device, log } = replica
+    let isGone = false
+    let wasSynced = false
+
+    replica.onChange = () => {
+      if (document.synced && !wasSynced) {
+        device.saveCheckedDate(wallClockMs())
+      }
+
+      wasSynced = document.synced
+      device.saveRole(document.role)
+
+      const { problem } = log
+      if (problem === 'deleted' && !isGone) {
+        // The device log is frozen if the application has called `discardUnsent()`.
+        const isRequested = document.isDeleting || device.isFrozen
+        isGone = this.#erase(access, replica, isRequested)
+      }
+
+      if (problem === 'removed' && !isGone) {
+        isGone = true
+        this.note(access, { isRemoved: true, isDeleted: false })
+      }
+
+      opened.links?.joinRoomIfShared()
+      document.report()
+    }
   }
 
   /** Starts syncing an open document with other tabs and with peers. */
@@ -475,9 +500,13 @@ export class OpenDocuments {
   /** Frees storage by deleting the logs of closed documents that have no unsent edits. */
   async #freeStorage(except: string): Promise<boolean> {
     const { storage } = this.host
-    const nameIn = ([key]: readonly [string, unknown]) => key.split('/')[1] ?? ''
-    const unsent = new Set((await storage.list(FOLDERS.pending)).map(nameIn))
-    const names = new Set((await storage.list(FOLDERS.roster)).map(nameIn))
+    const listNames = async (folder: string) => {
+      const rows = await storage.list(folder)
+      return new Set(rows.map(([key]) => key.split('/')[1] ?? ''))
+    }
+
+    const unsent = await listNames(FOLDERS.pending)
+    const names = await listNames(FOLDERS.roster)
     let hasDeleted = false
 
     for (const name of names) {
@@ -485,7 +514,7 @@ export class OpenDocuments {
         continue
       }
 
-      const rows = await this.#deletionsOf(name, [FOLDERS.log])
+      const rows = await this.#listDeletions(name, [FOLDERS.log])
       await storage.commit(rows)
       hasDeleted ||= rows.size > 0
     }
@@ -494,13 +523,14 @@ export class OpenDocuments {
   }
 }
 
-async function join(
+/** Waits for the edge to admit a client that is new to the document, and rejects if it does not. */
+async function waitForAdmission(
   document: SyncedDocument,
   { invitation }: DocumentAccess,
   limits?: CallOptions,
 ): Promise<void> {
   const isRefused = () =>
-    ['removed', 'deleted', 'refused', 'unverified'].includes(document.problem ?? '')
+    ACCESS_PROBLEMS.includes(document.problem) || document.problem === 'unverified'
   await document.until('openDocument', () => document.synced || isRefused(), limits)
 
   if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) {
@@ -508,14 +538,12 @@ async function join(
   }
 
   if (document.role === undefined) {
-    throw new WaypostError(
-      'not-allowed',
-      invitation
-        ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
-        : 'this user is not a member of the document',
-      {
-        hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
-      },
-    )
+    const problem = invitation
+      ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
+      : 'this user is not a member of the document'
+
+    throw new WaypostError('not-allowed', problem, {
+      hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
+    })
   }
 }

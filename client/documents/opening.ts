@@ -6,16 +6,16 @@ import { lazy } from '../../protocol/core/base/promises.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
-import type { Settings } from './arguments.ts'
+import type { DocumentSettings } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
-import { createHandleApi, reportLossOnClose, reportTo } from './document-handle.ts'
+import { connectHandles, createHandleApi, reportLossOnClose } from './document-handle.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
-import { reportUncaught } from './problems.ts'
-import { limitsOf, type SyncedDocument } from './synced-document.ts'
+import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
+import { callLimits, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
   readonly access: DocumentAccess
@@ -28,7 +28,7 @@ export interface FoundDocument {
 export async function openFound(
   host: FeatureHost,
   found: Promise<FoundDocument>,
-  settings: Settings,
+  settings: DocumentSettings,
 ): Promise<SharedDocument> {
   const { options } = settings
   const opened = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
@@ -51,7 +51,7 @@ export async function openFound(
         early?.release().catch(reportUncaught)
       })
       resource.timeoutError = (timeoutMs) =>
-        limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
+        callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
 
       // If every caller has given up, this closes the replica again.
       const document = await documents.connect(
@@ -61,15 +61,9 @@ export async function openFound(
         note,
       )
 
-      reportTo(resource, document, options.doc === undefined)
+      connectHandles(resource, document, options.doc === undefined)
 
-      const { name } = (await found).origin
-      const loadSharing = () => loadCode(() => import('./sharing.ts'))
-      document.enableSharing(
-        lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
-      )
-      document.findName = async () =>
-        name ?? (await loadCatalogue()).listedName(documents, document.id, 0)
+      enableSharing(documents, document, (await found).origin.name)
       void documents.syncWithPeers(document)
       note()
 
@@ -85,16 +79,13 @@ export async function openFound(
 
       // The caller that opened the document first may have had no invitation to a higher role, or
       // no initial content.
-      if (invitation && document.doc !== settings.doc) {
+      const isFirstCaller = document.doc === settings.doc
+      if (invitation && !isFirstCaller) {
         document.acceptInvitation(invitation)
       }
 
-      if (
-        settings.initial &&
-        document.role !== 'read' &&
-        document.doc !== settings.doc &&
-        document.doc.store.clients.size === 0
-      ) {
+      const isEmpty = document.doc.store.clients.size === 0
+      if (settings.initial && !isFirstCaller && isEmpty && document.role !== 'read') {
         Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
       }
 
@@ -109,10 +100,28 @@ export async function openFound(
   return reportLossOnClose(OpenDocuments.of(host), opened)
 }
 
+/** `name` is undefined if the document was opened by its URL. The catalogue may then have it. */
+function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?: string): void {
+  const loadSharing = lazy(async () => {
+    const { createSharing } = await loadCode(() => import('./sharing.ts'))
+    return createSharing(documents, document.id, name)
+  })
+  document.members.enableSharing(loadSharing)
+
+  document.members.findName = async () => {
+    if (name !== undefined) {
+      return name
+    }
+
+    const { listedName } = await loadCatalogue()
+    return listedName(documents, document.id, 0)
+  }
+}
+
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
 async function load(
   host: FeatureHost,
-  settings: Settings,
+  settings: DocumentSettings,
   { access, origin, wasDeleted }: FoundDocument,
   early: EarlyDocument | undefined,
 ) {
@@ -142,20 +151,19 @@ async function load(
   }
 
   const note = () => {
-    const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (
-      replica.membership.role !== undefined &&
-      !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? '')
-    ) {
-      documents.note(access, {
-        ...item,
-        bytes,
-        isUnlisted: !listed,
-        isRemoved: false,
-        isDeleted: false,
-        isUnopened: false,
-      })
+    const { membership, log, device } = replica
+    if (membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)) {
+      return
     }
+
+    documents.note(access, {
+      ...item,
+      bytes: device.rows.reduce((sum, { update }) => sum + update.length, 0),
+      isUnlisted: !listed,
+      isRemoved: false,
+      isDeleted: false,
+      isUnopened: false,
+    })
   }
 
   return { replica, note }
@@ -183,12 +191,14 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
  * produce the same update, so the content is not duplicated.
  */
 async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise<Uint8Array> {
-  const updateOf = (clientID: number) => {
+  const buildUpdate = (clientID: number) => {
     const doc = Object.assign(new Y.Doc(), { clientID })
     initial(doc)
     return Y.encodeStateAsUpdate(doc)
   }
 
-  const digest = await hash.sha256(updateOf(0))
-  return updateOf(new DataView(digest.buffer, digest.byteOffset).getUint32(0))
+  const digest = await hash.sha256(buildUpdate(0))
+  const clientId = new DataView(digest.buffer, digest.byteOffset).getUint32(0)
+
+  return buildUpdate(clientId)
 }

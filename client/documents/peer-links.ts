@@ -17,8 +17,11 @@ import {
   getRooms,
   openTabChannel,
 } from '../core/internals.ts'
-import type { SyncPeer } from './peer-sync.ts'
+import { OTHER_TABS, type SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
+
+/** The members' room is named after the first 22 characters of the tag, which hold 132 bits. */
+const ROOM_NAME_LENGTH = 22
 
 export class PeerLinks {
   readonly #host: FeatureHost
@@ -40,14 +43,17 @@ export class PeerLinks {
     await replica.log.idle
 
     if (replica.membership.room !== undefined) {
-      return new PeerLinks(host, replica, await host.suite.hash.sha256(utf8(replica.id)))
+      const tag = await host.suite.hash.sha256(utf8(replica.id))
+      return new PeerLinks(host, replica, tag)
     }
 
     const firstKey = replica.membership.epochs[0]?.readKey
-    return (
-      firstKey &&
-      new PeerLinks(host, replica, await deriveDocumentKey(host.suite, firstKey, 'room'))
-    )
+    if (firstKey === undefined) {
+      return undefined
+    }
+
+    const tag = await deriveDocumentKey(host.suite, firstKey, 'room')
+    return new PeerLinks(host, replica, tag)
   }
 
   private constructor(host: FeatureHost, replica: Replica, tag: Uint8Array) {
@@ -65,7 +71,7 @@ export class PeerLinks {
     }
 
     const peer = {
-      name: '',
+      name: OTHER_TABS,
       id: host.self.bytes,
       denied: () => 0,
       send: (message: Uint8Array) => this.#tabs?.postMessage(message),
@@ -90,8 +96,9 @@ export class PeerLinks {
 
     // A failed send is harmless: the log gets every edit too, and peers compare their states when
     // they reconnect.
-    const send = (message: Uint8Array) =>
-      void this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
+    const send = (message: Uint8Array) => {
+      this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
+    }
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
@@ -142,7 +149,7 @@ export class PeerLinks {
 
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     if (this.#replica.membership.room !== undefined) {
-      const current = this.#roomMembers.find((each) => each.connectionId === connectionId)
+      const current = this.#roomMembers.find((member) => member.connectionId === connectionId)
       return current?.id === id ? (current.access?.denied ?? 0) : undefined
     }
 
@@ -162,18 +169,18 @@ export class PeerLinks {
    * member.
    */
   #memberChanged(endpoint: Endpoint, isMember: boolean): void {
-    const peer = this.#peers.get(endpoint.connectionId)
-    if (isMember) {
-      this.#members.set(endpoint.connectionId, endpoint)
-    } else {
-      this.#members.delete(endpoint.connectionId)
+    const { connectionId } = endpoint
+    if (!isMember) {
+      this.#members.delete(connectionId)
+      this.#replica.presenceSync.routeClosed(connectionId)
+      return
     }
 
-    if (!isMember) {
-      this.#replica.presenceSync.routeClosed(endpoint.connectionId)
-    }
+    this.#members.set(connectionId, endpoint)
+
     // Restart the exchange, because we have ignored the peer's messages so far.
-    else if (peer !== undefined) {
+    const peer = this.#peers.get(connectionId)
+    if (peer !== undefined) {
       this.#replica.peers.greet(peer)
     }
   }
@@ -197,7 +204,7 @@ export class PeerLinks {
         code.joinMemberRoom(
           this.#host,
           this.#replica,
-          toBase64url(this.#tag).slice(0, 22),
+          toBase64url(this.#tag).slice(0, ROOM_NAME_LENGTH),
           (endpoint, isMember) => this.#memberChanged(endpoint, isMember),
         ),
       )

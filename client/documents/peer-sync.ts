@@ -14,7 +14,7 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
@@ -24,11 +24,11 @@ import type { Contact } from '../core/index.ts'
 import type { Membership } from './membership.ts'
 import type { OwnState, PresenceSync } from './presence-sync.ts'
 
+/** The name of the single peer that stands for all other tabs of this identity. */
+export const OTHER_TABS = ''
+
 export interface SyncPeer {
-  /**
-   * The peer's connection id. All other tabs of this identity are treated as a single peer with an
-   * empty name.
-   */
+  /** The peer's connection id, or `OTHER_TABS`. */
   readonly name: string
   /** The peer's id, as authenticated by the link. */
   readonly id: Uint8Array
@@ -54,7 +54,7 @@ export interface PeerSyncOptions {
   apply(update: Uint8Array, from: SyncPeer): void
 }
 
-type Message =
+type SyncMessage =
   | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
   | SealedMessage
 
@@ -65,7 +65,7 @@ interface SealedMessage {
   sealed: Uint8Array
 }
 
-interface PeerState {
+interface RemoteState {
   /**
    * The version of the peer's roster. Undefined until the peer reports that it has the document
    * open.
@@ -75,12 +75,17 @@ interface PeerState {
 }
 
 /** Returns false or throws if the message is malformed. */
-function isWellFormed(message: Message): boolean {
-  return 'stateVector' in message
-    ? Number.isInteger(message.version) && Y.decodeStateVector(message.stateVector).size >= 0
-    : Number.isInteger(message.epoch) &&
-        Array.isArray(message.roster) &&
-        [message.sealed, ...message.roster].every((bytes) => bytes instanceof Uint8Array)
+function isWellFormed(message: SyncMessage): boolean {
+  if ('stateVector' in message) {
+    Y.decodeStateVector(message.stateVector)
+    return Number.isInteger(message.version)
+  }
+
+  const { epoch, roster, sealed } = message
+  const isBytes = (value: unknown) => value instanceof Uint8Array
+  return (
+    Number.isInteger(epoch) && isBytes(sealed) && Array.isArray(roster) && roster.every(isBytes)
+  )
 }
 
 function hasRight(peer: SyncPeer, right: 'send' | 'presence'): boolean {
@@ -92,7 +97,7 @@ const EMPTY_UPDATE = Uint8Array.of(0, 0)
 
 export class PeerSync {
   readonly #options: PeerSyncOptions
-  readonly #peers = new Map<SyncPeer, PeerState>()
+  readonly #peers = new Map<SyncPeer, RemoteState>()
   #isOffline = false
   #isSuspended = false
 
@@ -107,7 +112,7 @@ export class PeerSync {
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isOffline || peer.name === '') {
+    if (this.#isOffline || peer.name === OTHER_TABS) {
       this.greet(peer)
     }
   }
@@ -120,7 +125,7 @@ export class PeerSync {
   /** A removed member's link stays open, but its presence must not outlast its membership. */
   hideFormerMembers(): void {
     for (const peer of this.#peers.keys()) {
-      if (this.#roleOf(peer) === undefined) {
+      if (this.#findRole(peer) === undefined) {
         this.#options.presence.routeClosed(peer.name)
       }
     }
@@ -145,7 +150,7 @@ export class PeerSync {
     this.#isOffline = isOffline
 
     for (const peer of this.#peers.keys()) {
-      if (peer.name !== '') {
+      if (peer.name !== OTHER_TABS) {
         this.greet(peer)
       }
     }
@@ -154,7 +159,7 @@ export class PeerSync {
   /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
   async forwardUpdate(update: Uint8Array, origin?: SyncPeer | 'edge'): Promise<void> {
     for (const peer of this.#receivers) {
-      const hasOwnCopy = peer === origin || (peer.name === '' && origin === 'edge')
+      const hasOwnCopy = peer === origin || (peer.name === OTHER_TABS && origin === 'edge')
       if (!hasOwnCopy) {
         await this.#sendUpdate(peer, update)
       }
@@ -164,7 +169,7 @@ export class PeerSync {
   /** Other tabs get our presence only from the edge, because they could not tell if we crashed. */
   async forwardPresence({ senderId, state }: OwnState): Promise<void> {
     for (const peer of this.#receivers) {
-      if (peer.name !== '') {
+      if (peer.name !== OTHER_TABS) {
         await this.#send(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
       }
     }
@@ -174,17 +179,18 @@ export class PeerSync {
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
     const { doc, presence } = this.#options
     const state = this.#peers.get(peer)
-    if (state === undefined || this.#roleOf(peer) === undefined) {
+    if (state === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
-    const message = decodeCbor(bytes)[0] as Message
+    const message = decodeCbor(bytes)[0] as SyncMessage
     if (!unlessThrown(() => isWellFormed(message))) {
       throw new WireError('bad-value')
     }
 
     if ('stateVector' in message) {
-      Object.assign(state, { version: message.version, isOffline: message.isOffline })
+      state.version = message.version
+      state.isOffline = message.isOffline
 
       if (message.kind === 'hello') {
         this.greet(peer, 'answer')
@@ -219,7 +225,7 @@ export class PeerSync {
     const isForGroup = this.#options.membership.group !== undefined
     const update = await (isForGroup ? keys?.openLive(sealed) : keys?.open('peer', sealed))
 
-    const isWriter = (this.#roleOf(peer) ?? 'read') !== 'read'
+    const isWriter = (this.#findRole(peer) ?? 'read') !== 'read'
     if (update !== undefined && isWriter && hasRight(peer, 'send')) {
       this.#options.apply(update, peer)
     }
@@ -232,7 +238,7 @@ export class PeerSync {
     }
 
     const state = await this.#findKeys(epoch)?.open(presenceUse(sender.id), sealed)
-    const isMember = this.#roleOf(peer) !== undefined && this.#receivers.includes(peer)
+    const isMember = this.#findRole(peer) !== undefined && this.#receivers.includes(peer)
     if (state !== undefined && isMember && hasRight(peer, 'presence')) {
       this.#options.presence.receive(peer.name, sender, state)
     }
@@ -255,6 +261,7 @@ export class PeerSync {
     })
   }
 
+  /** Applies the edge's rules for who may pass on a roster entry. */
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
     // A deletion erases this device's copy, so it must never be provisional.
     if (entry.kind === 'delete') {
@@ -264,25 +271,30 @@ export class PeerSync {
     // While we are connected, an admin's entry comes from the edge, which refuses those of a
     // removed device. A removal that we took from such a device could not be discarded again.
     if (needsSendRight(entry)) {
-      const isOnlySource = this.#isOffline || peer.name === ''
+      const isOnlySource = this.#isOffline || peer.name === OTHER_TABS
       return isOnlySource && hasRight(peer, 'send')
     }
 
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
-    if (invitation === undefined || this.#roleOf(peer) === 'admin') {
+    if (invitation === undefined || this.#findRole(peer) === 'admin') {
       return true
     }
 
-    return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS
+    const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
+    return this.#options.dateMs() <= expiresAtMs
   }
 
+  /** The peers that have the document open, and that the edge does not connect us with. */
   get #receivers(): SyncPeer[] {
-    return [...this.#peers]
-      .filter(
-        ([{ name }, { version, isOffline }]) =>
-          version !== undefined && (name === '' || isOffline || this.#isOffline),
-      )
-      .map(([peer]) => peer)
+    const receivers: SyncPeer[] = []
+    for (const [peer, { version, isOffline }] of this.#peers) {
+      const needsLink = peer.name === OTHER_TABS || isOffline || this.#isOffline
+      if (version !== undefined && needsLink) {
+        receivers.push(peer)
+      }
+    }
+
+    return receivers
   }
 
   /**
@@ -290,14 +302,18 @@ export class PeerSync {
    * their proof of membership. An invitation has no role until it is used, or its holder could link
    * with the invitation's key, and so take part unlisted and after the expiry.
    */
-  #roleOf({ name, id, denied }: SyncPeer) {
-    if (denied() === undefined || (this.#isSuspended && name !== '')) {
+  #findRole({ name, id, denied }: SyncPeer) {
+    if (denied() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {
       return undefined
     }
 
     const { hasPassword, group, roster } = this.#options.membership
+    if (hasPassword || group !== undefined) {
+      return 'write'
+    }
+
     const slot = roster.find(id)
-    return hasPassword || group ? 'write' : slot?.invitation ? undefined : slot?.role
+    return slot?.invitation ? undefined : slot?.role
   }
 
   /**
@@ -306,7 +322,7 @@ export class PeerSync {
    */
   greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
-    if (this.#roleOf(peer) === undefined) {
+    if (this.#findRole(peer) === undefined) {
       return
     }
 
@@ -331,7 +347,7 @@ export class PeerSync {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
     const state = this.#peers.get(peer)
-    if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) {
+    if (keys === undefined || state === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
@@ -346,7 +362,7 @@ export class PeerSync {
     state.version = Math.max(state.version ?? 0, roster.version)
   }
 
-  #post(peer: SyncPeer, message: Message): void {
+  #post(peer: SyncPeer, message: SyncMessage): void {
     peer.send(encodeCbor([message], 'message'))
   }
 }

@@ -41,6 +41,13 @@ const PROBLEMS = {
 /** After `refused`, the application gets the error of the edge or of `token()`. */
 export type DocumentProblem = keyof typeof PROBLEMS | 'refused'
 
+/** The problems that mean that the edge does not let this client read the document. */
+export const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
+  'removed',
+  'deleted',
+  'refused',
+]
+
 export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
   const [message, hint] = PROBLEMS[problem]
   return new WaypostError(problem, message, hint === undefined ? {} : { hint })

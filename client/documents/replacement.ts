@@ -5,17 +5,18 @@
 // derive from the name. So a replaced identity finds its names in the catalogue.
 
 import * as Y from 'yjs'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
-import { readCatalogue } from './catalogue.ts'
-import { memberOf, urlAccess } from './document-access.ts'
-import { formatUrl } from './document-url.ts'
+import { type CatalogueContents, readCatalogue } from './catalogue.ts'
+import { MARK } from './device-log.ts'
+import { deriveMemberKeys, urlAccess } from './document-access.ts'
+import { formatUrl, parseId } from './document-url.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
+import type { DocumentProblem } from './problems.ts'
 
 /** The timeout for each document, and for each sync of a catalogue. */
 const STEP_TIMEOUT_MS = 30_000
@@ -23,42 +24,86 @@ const STEP_TIMEOUT_MS = 30_000
 const NAMES_WAIT_MS = 10_000
 const PARALLEL_DOCUMENTS = 8
 
-const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
+/** If a document's sync ends with one of these, it will not accept the move later either. */
+const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
+  'removed',
+  'deleted',
+  'refused',
+  'unverified',
+  'too-large',
+  'internal',
+]
 
-const notSynced = (cause?: WaypostError) =>
+interface DocumentToMove {
+  readonly id: string
+  readonly schema: number
+  readonly isUnopened: boolean
+}
+
+const notSyncedError = (cause?: WaypostError) =>
   cause ?? new WaypostError('edge-unreachable', "the user's list of documents could not be synced")
 
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
-  const { items, deleted, recentlyDeleted, unopened, sync } = await readCatalogue(
-    documents,
-    STEP_TIMEOUT_MS,
-  )
+  const catalogue = await readCatalogue(documents, STEP_TIMEOUT_MS)
+  const { sync } = catalogue
 
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) {
-    throw notSynced()
+    throw notSyncedError()
   }
 
-  // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
-  // quota that the other documents need.
-  const queue = [...items, ...recentlyDeleted]
-    .filter(([, { seed, room }]) => seed === undefined && room === undefined)
-    .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
-    .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
-    .sort((a, b) => Number(b.isUnopened) - Number(a.isUnopened))
+  const { lost, unrotated } = await moveInParallel(documents, listDocumentsToMove(catalogue), next)
+  updateCatalogue(documents, catalogue, lost)
 
+  // The new identity's first read copies the old catalogue, and its second saves that at the edge.
+  const finish = async (successor: Waypost) => {
+    const inheriting = OpenDocuments.of(getFeatureHost(successor, 'documents'))
+    await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+
+    const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+    if (!isInherited || sync?.saved !== 'edge') {
+      throw notSyncedError(sync?.error)
+    }
+  }
+
+  const toUrls = (ids: Set<string>) => [...ids].map((id) => formatUrl({ id: parseId(id) }))
+  return { lost: toUrls(lost), unrotated: toUrls(unrotated), finish }
+}
+
+/**
+ * Returns the documents that are moved last, first. Anyone can send the user a share, so shares
+ * must wait until they can no longer use up the quota that the other documents need.
+ */
+function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
+  const { items, recentlyDeleted, unopened } = catalogue
+  const listed = [...items, ...recentlyDeleted]
+    .filter(([, { seed, room }]) => seed === undefined && room === undefined)
+    .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
+  const shared = unopened.map(({ document }) => ({ id: document, schema: 0, isUnopened: true }))
+
+  return [
+    ...listed.filter(({ isUnopened }) => isUnopened),
+    ...shared,
+    ...listed.filter(({ isUnopened }) => !isUnopened),
+  ]
+}
+
+async function moveInParallel(
+  documents: OpenDocuments,
+  stack: DocumentToMove[],
+  next: OpenIdentity,
+) {
   const lost = new Set<string>()
   const unrotated = new Set<string>()
-  const work = async () => {
-    for (let item = queue.pop(); item !== undefined; item = queue.pop()) {
-      const outcome = await move(documents, idOf(item.name), item, next)
-      if (outcome === 'lost') {
-        lost.add(item.name)
-      }
 
-      if (outcome === 'unrotated') {
-        unrotated.add(item.name)
+  const work = async () => {
+    for (let item = stack.pop(); item !== undefined; item = stack.pop()) {
+      const outcome = await move(documents, parseId(item.id), item, next)
+      if (outcome === 'lost') {
+        lost.add(item.id)
+      } else if (outcome === 'unrotated') {
+        unrotated.add(item.id)
       }
     }
   }
@@ -66,53 +111,41 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   // After a failure, the other workers finish their current document, so that nothing moves once
   // the call has rejected.
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () =>
-    work().finally(() => queue.splice(0)),
+    work().finally(() => stack.splice(0)),
   )
   await Promise.allSettled(workers)
   await Promise.all(workers)
 
+  return { lost, unrotated }
+}
+
+/** Prepares the old catalogue for being inherited. */
+function updateCatalogue(
+  documents: OpenDocuments,
+  { deleted, recentlyDeleted, unopened }: CatalogueContents,
+  lost: ReadonlySet<string>,
+): void {
   // The new identity is not a member of the erased documents, so it must not inherit their names.
-  for (const name of deleted) {
-    if (!recentlyDeleted.has(name) && !unopened.some(({ document }) => document === name)) {
-      documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
+  for (const id of deleted) {
+    const hasMoved = recentlyDeleted.has(id) || unopened.some(({ document }) => document === id)
+    if (!hasMoved) {
+      documents.note({ id: parseId(id) }, { isRemoved: true, isDeleted: true })
     }
   }
 
   // Shares are addressed to the old identity, so they become items of the catalogue.
-  for (const { document, atMs, ...origin } of unopened) {
-    if (!lost.has(document)) {
-      documents.note(
-        { id: idOf(document) },
-        {
-          ...origin,
-          schema: 0,
-          bytes: 0,
-          openedAtMs: atMs,
-          isUnopened: true,
-          ...(deleted.has(document) && { isDeleted: false }),
-        },
-      )
+  for (const { document: id, atMs, ...origin } of unopened) {
+    if (!lost.has(id)) {
+      const note = { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true }
+      documents.note({ id: parseId(id) }, deleted.has(id) ? { ...note, isDeleted: false } : note)
     }
   }
-
-  const finish = async (successor: Waypost) => {
-    const inheriting = OpenDocuments.of(getFeatureHost(successor, 'documents'))
-    await readCatalogue(inheriting, STEP_TIMEOUT_MS)
-
-    const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
-    if (!isInherited || sync?.saved !== 'edge') {
-      throw notSynced(sync?.error)
-    }
-  }
-
-  const urlsOf = (names: Set<string>) => [...names].map((name) => formatUrl({ id: idOf(name) }))
-  return { lost: urlsOf(lost), unrotated: urlsOf(unrotated), finish }
 }
 
 /**
  * `unrotated` means that the document has moved, but still uses keys that the old identity knows.
  */
-type Outcome = 'moved' | 'unrotated' | 'lost'
+type MoveOutcome = 'moved' | 'unrotated' | 'lost'
 
 /**
  * Resolves to `lost` if the document refuses the move. Rejects if the edge is the obstacle, except
@@ -122,39 +155,36 @@ type Outcome = 'moved' | 'unrotated' | 'lost'
 async function move(
   documents: OpenDocuments,
   id: Uint8Array,
-  { schema, isUnopened }: { schema: number; isUnopened: boolean },
+  { schema, isUnopened }: DocumentToMove,
   next: OpenIdentity,
-): Promise<Outcome> {
+): Promise<MoveOutcome> {
   const { host } = documents
   const former = await Promise.all(
-    (next.former ?? []).map((identity) => memberOf(host, id, identity)),
+    (next.former ?? []).map((identity) => deriveMemberKeys(host, id, identity)),
   )
-  const self = await memberOf(host, id, next.identity)
+  const self = await deriveMemberKeys(host, id, next.identity)
   const replica = await documents.load({ id, self, former }, { doc: new Y.Doc(), schema })
   const { membership, log } = replica
   const { roster } = membership
-  const { promise, resolve, reject } = Promise.withResolvers<Outcome>()
+
+  const { promise, resolve, reject } = Promise.withResolvers<MoveOutcome>()
   const hasMoved = () => membership.slot !== undefined && !former.some(({ id }) => roster.find(id))
+
   replica.onChange = () => {
-    const rotates =
+    const willRotate =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
 
     // A deleted document gets new keys when it is undeleted.
     if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) {
       resolve('moved')
-    } else if (hasMoved() && !rotates) {
+    } else if (hasMoved() && !willRotate) {
       resolve('unrotated')
-    }
-    // A thief can get the identity banned, which must not make us give its documents up.
-    else if (log.refusal?.isBan) {
+    } else if (log.refusal?.isBan) {
+      // A thief can get the identity banned, which must not make us give its documents up.
       reject(log.refusal.error)
     } else if (log.problem === 'quota') {
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    } else if (
-      ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal'].includes(
-        log.problem ?? '',
-      )
-    ) {
+    } else if (FINAL_PROBLEMS.includes(log.problem)) {
       resolve('lost')
     }
   }
@@ -205,14 +235,14 @@ export async function inheritedAccess(
     // the real one.
     const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (isExpected && !isInherited)) {
-      throw notSynced(sync?.error)
+      throw notSyncedError(sync?.error)
     }
 
-    await host.storage.commit(new Map([[knownKey, Uint8Array.of(1)]]))
+    await host.storage.commit(new Map([[knownKey, MARK]]))
   }
 
   const [id] = [...ownNames.keys()]
     .filter((id) => ownNames.get(id) === name && id !== toBase64url(own.id))
     .sort()
-  return id === undefined ? own : urlAccess(host, { id: idOf(id) })
+  return id === undefined ? own : urlAccess(host, { id: parseId(id) })
 }

@@ -30,17 +30,18 @@ import {
   LIVE_PERIOD_MS,
 } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
+import { Coverage } from './coverage.ts'
 import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
-import { PeerSync, type SyncPeer } from './peer-sync.ts'
+import { OTHER_TABS, PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
 import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
 import { throttle } from './throttle.ts'
-import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './updates.ts'
+import { applyUpdates, isFormatCleanup, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
@@ -164,10 +165,7 @@ export class Replica {
       membership,
       device,
       appends: this.#appends,
-      difference: () =>
-        this.isDamaged || this.hasDiverged
-          ? undefined
-          : unlessThrown(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
+      difference: () => this.#findUnloggedContent(),
       apply: (logged) => this.#applyLogged(logged),
       live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
       lost: () => this.#enqueue('in', async () => this.#lost()),
@@ -278,6 +276,7 @@ export class Replica {
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
     this.presenceSync.close()
     await this.#queues.out.settled()
+
     this.#isClosed = true
     this.log.close()
     this.#sweepAlarm?.cancel()
@@ -328,6 +327,15 @@ export class Replica {
     this.#restore(updates)
   }
 
+  #findUnloggedContent(): Uint8Array | undefined {
+    if (this.isDamaged || this.hasDiverged) {
+      return undefined
+    }
+
+    return unlessThrown(() => Y.encodeStateAsUpdate(this.doc, this.device.coverage.stateVector))
+  }
+
+  /** Takes over the content that the application's own Y.Doc had before we opened it. */
   #addOwnContent(update: Uint8Array): void {
     if (!this.membership.isReader) {
       this.device.addPending(update, 0)
@@ -342,10 +350,9 @@ export class Replica {
       return
     }
 
-    if (
-      isFormatCleanup(transaction) &&
-      (this.#origin !== undefined || transaction.deleteSet.clients.size === 0)
-    ) {
+    // Yjs tidies up formatting by itself after a remote edit, and such a transaction is no edit.
+    const isAutomatic = this.#origin !== undefined || transaction.deleteSet.clients.size === 0
+    if (isFormatCleanup(transaction) && isAutomatic) {
       return
     }
 
@@ -439,7 +446,7 @@ export class Replica {
 
     // The daily allowance does not apply to peers' edits while we are cut off from the edge,
     // because those edits have no other way to reach us.
-    const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
+    const isLimited = origin === 'edge' || (origin.name !== OTHER_TABS && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) {
       this.#appends.adopt(nowMs)
     }
@@ -449,21 +456,21 @@ export class Replica {
     }
 
     let isNew = false
-    const note = () => {
+    const markAsNew = () => {
       isNew = true
     }
-    doc.on('update', note)
-    this.#apply([update], origin)
-    doc.off('update', note)
 
-    if (
-      this.membership.isWriter &&
-      !this.isDamaged &&
-      (isNew || doc.store.pendingStructs || doc.store.pendingDs)
-    ) {
+    doc.on('update', markAsNew)
+    this.#apply([update], origin)
+    doc.off('update', markAsNew)
+
+    const hasMissingDependencies = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
+    if (this.membership.isWriter && !this.isDamaged && (isNew || hasMissingDependencies)) {
       this.#addPending(update, this.#appends.adoptAtMs(nowMs))
     }
   }
+
+  // ---- live frames ------------------------------------------------------------------------------
 
   #sendPresence(own: OwnState): void {
     this.#sendLive('presence', async (keys) => keys.seal(presenceUse(own.senderId), own.state))
@@ -605,23 +612,25 @@ export class Replica {
       return
     }
 
-    this.#sweepAlarm = time.setAlarm(
-      time.nowMs() + DOCUMENT_SWEEP_MS * this.others * (0.5 + random()),
-      () => {
-        this.log.send(documentFrame('sweep'))
-        this.#sweepLater()
-      },
-    )
+    const delayMs = DOCUMENT_SWEEP_MS * this.others * (0.5 + random())
+    this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
+      this.log.send(documentFrame('sweep'))
+      this.#sweepLater()
+    })
   }
 
   #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {
-    if (!this.#isClosed) {
-      this.#queues[queue]
-        .run(task)
-        .catch((error) =>
-          error instanceof WireError ? this.#ports.dropped('malformed') : this.#ports.failed(error),
-        )
+    if (this.#isClosed) {
+      return
     }
+
+    this.#queues[queue].run(task).catch((error) => {
+      if (error instanceof WireError) {
+        this.#ports.dropped('malformed')
+      } else {
+        this.#ports.failed(error)
+      }
+    })
   }
 }
 

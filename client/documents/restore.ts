@@ -54,6 +54,8 @@ function copyItems(transaction: Y.Transaction, source: SharedType, target: Share
 
   for (const { parentSub: key, content } of visibleItems(source)) {
     const id = Y.createID(clientID, Y.getState(store, clientID))
+
+    // An item has a key if it belongs to a map, and otherwise follows the last item that we copied.
     const left: Y.Item | null = key === null ? lastInSequence : (target._map.get(key) ?? null)
     const origin: Y.ID | null = left?.lastId ?? null
     const copy: Y.Item = new Y.Item(id, left, origin, null, null, target, key, content.copy())

@@ -73,7 +73,7 @@ export async function withRoomRoster<Result>(
 
   const roster: RoomRoster = {
     get epoch() {
-      return epochOf(replica.id, membership.roster)
+      return describeEpoch(replica.id, membership.roster)
     },
     addGroup: (role) =>
       document.changeRoster("creating a room's key", async () => {
@@ -123,11 +123,14 @@ async function connectCurrent(
   const documents = OpenDocuments.of(host)
   const key = FOLDERS.successor + room
   const stored = await host.storage.get(key)
+  const deletedCount = stored === undefined ? 0 : decode(u64, stored)
 
-  for (let number = stored === undefined ? 0 : decode(u64, stored); ; number++) {
+  for (let number = deletedCount; ; number++) {
     const isSuccessor = number > 0
     const label = isSuccessor ? `successor ${number} of room ${room}` : `room ${room}`
-    const access = { ...(await privateAccess(host, label)), room: { name: room }, isServer: true }
+    const derived = await privateAccess(host, label)
+    const access = { ...derived, room: { name: room }, isServer: true }
+
     const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly })
     const document = await documents.connect(access, replica)
     const { log } = replica
@@ -153,8 +156,8 @@ async function connectCurrent(
  * An epoch is named by a hash rather than by its number. The hash covers the document's id and the
  * random keys of the epoch, so no seed is used twice, even after a restore from a backup.
  */
-function epochOf(id: string, roster: DocumentRoster): RoomEpoch {
-  const since = Math.max(1, roster.epochs.at(-1)?.since ?? 0)
+function describeEpoch(id: string, roster: DocumentRoster): RoomEpoch {
+  const since = Math.max(1, roster.epochSince)
   return {
     id,
     generation: toBase64url(roster.hashAt(since)),

@@ -21,41 +21,45 @@ import type { DocumentAccess, GroupAccess } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
 
-interface Known {
+/** What the caller already knows about the document. */
+interface DocumentHints {
   /** The id in the document's URL. */
   readonly id?: Uint8Array | undefined
   /** The seed of the room's password. */
   readonly seed?: Uint8Array | undefined
 }
 
-const bytesOf = (text: string) => fromBase64url(text) ?? NO_BYTES
+const toBytes = (text: string) => fromBase64url(text) ?? NO_BYTES
 const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
 
 /** Needs the edge only if the room has no password, and this device has no key yet. */
 export async function roomAccess(
   documents: OpenDocuments,
   room: NonNullable<DocumentAccess['room']>,
-  { id, seed }: Known,
+  { id, seed }: DocumentHints,
 ): Promise<DocumentAccess> {
   if (seed !== undefined) {
-    return { ...(await sharedAccess(documents.host, seed)), room }
+    const access = await sharedAccess(documents.host, seed)
+    return { ...access, room }
   }
 
   // A deleted document may have a successor by now, but an id asks for one particular document.
-  const stored = await storedKey(documents, room.name)
+  const stored = await readStoredKey(documents, room.name)
   const isUsable =
     stored !== undefined && (id !== undefined || !(await isErased(documents, stored)))
   const key = isUsable ? stored : await fetchKey(documents, room.name, {})
-  if (id !== undefined && !equalBytes(id, bytesOf(key.id))) {
+
+  if (id !== undefined && !equalBytes(id, toBytes(key.id))) {
     throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
       hint: "Open it with the room's password.",
     })
   }
 
-  return { id: bytesOf(key.id), room, ...(await groupOf(documents, room.name, key)) }
+  const { self, group } = await deriveGroupAccess(documents, room.name, key)
+  return { id: toBytes(key.id), room, self, group }
 }
 
-async function groupOf(
+async function deriveGroupAccess(
   documents: OpenDocuments,
   room: string,
   { id, seed, role, generation }: RoomKey,
@@ -73,10 +77,11 @@ async function groupOf(
       )
     }
 
-    return groupOf(documents, room, next)
+    return deriveGroupAccess(documents, room, next)
   }
 
-  return { self: await memberKeys(documents.host.suite, bytesOf(seed)), group: { role, renew } }
+  const self = await memberKeys(documents.host.suite, toBytes(seed))
+  return { self, group: { role, renew } }
 }
 
 async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<boolean> {
@@ -84,7 +89,7 @@ async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<bool
   return mark !== undefined && !(await documents.hasCopy(id))
 }
 
-async function storedKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {
+async function readStoredKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {
   const stored = await host.storage.get(keyRow(room))
   return stored && parseKey(new TextDecoder().decode(stored))
 }
@@ -131,10 +136,10 @@ const keyRow = (room: string) => `${FOLDERS.roomKey}of ${encodeURIComponent(room
 
 function parseKey(text: string): RoomKey | undefined {
   const key = parseJson(text) as RoomKey | undefined
-  const isValid =
-    [key?.id, key?.seed, key?.generation].every(
-      (value) => typeof value === 'string' && bytesOf(value).length === SIZES.hash,
-    ) && GROUP_ROLES.some((role) => role === key?.role)
+  const isHash = (value: unknown) =>
+    typeof value === 'string' && toBytes(value).length === SIZES.hash
+  const hasValidRole = GROUP_ROLES.some((role) => role === key?.role)
+  const isValid = hasValidRole && [key?.id, key?.seed, key?.generation].every(isHash)
 
   return isValid ? key : undefined
 }

@@ -7,7 +7,7 @@ import type { CheckpointRequest, DocumentLog } from '../../protocol/documents/ro
 import { type FeatureHost, within } from '../core/index.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
-import { limitsOf, type SyncedDocument } from './synced-document.ts'
+import { callLimits, type SyncedDocument } from './synced-document.ts'
 import { mergeInHalves } from './updates.ts'
 
 /** The pause before another attempt, for instance while the edge waits for a rotation. */
@@ -60,7 +60,7 @@ export class RoomLog {
   /** Resolves to everything that the edge has stored. */
   read(): Promise<DocumentLog> {
     const { log } = this.#replica
-    return this.#persist('readDocument', async (signal) => {
+    return this.#retry('readDocument', async (signal) => {
       await this.#document.sync({ signal })
 
       // The rows can be incomplete during a task, and until a new connection has caught up.
@@ -75,7 +75,7 @@ export class RoomLog {
 
   /** Resolves to the newest version that the edge had stored by this date. */
   readAt(date: Date): Promise<DocumentLog> {
-    return this.#persist('readDocument', async (signal) => {
+    return this.#retry('readDocument', async (signal) => {
       await this.#document.sync({ signal })
       const version = await this.#replica.log.readVersion(date.getTime())
       return version && { updates: version.updates }
@@ -92,7 +92,7 @@ export class RoomLog {
     }
 
     const updates = [update]
-    const stored = this.#persist('editDocument', (signal) =>
+    const stored = this.#retry('editDocument', (signal) =>
       this.#appends.run(() => this.#tryAppend(updates, signal)),
     ).then(() => {})
     this.#batch = { updates, stored, bytes: update.length }
@@ -136,7 +136,9 @@ export class RoomLog {
     }
   }
 
+  /** Resolves to undefined if another attempt is needed. */
   async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<true | undefined> {
+    // From now on, further edits start a new batch.
     if (this.#batch?.updates === updates) {
       this.#batch = undefined
     }
@@ -153,11 +155,11 @@ export class RoomLog {
   }
 
   /** Repeats an attempt until it has a result, or the call's time is up. */
-  #persist<Result>(
+  #retry<Result>(
     what: string,
     attempt: (signal: AbortSignal) => Promise<Result | undefined>,
   ): Promise<Result> {
-    return within(what, limitsOf(what, {}, this.#host, this.#replica), async (signal) => {
+    return within(what, callLimits(what, {}, this.#host, this.#replica), async (signal) => {
       for (;;) {
         const result = await attempt(signal)
         if (result !== undefined) {

@@ -16,7 +16,6 @@ import {
   shareKey,
 } from '../../protocol/documents/shares.ts'
 import { request, sealingKeysOf, type UserKeys } from '../users/index.ts'
-
 import type { SocketListener } from './log-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
@@ -33,13 +32,8 @@ export async function putShare(
   name: string,
   to: UserKeys,
 ) {
-  const body = await seal(
-    host.suite,
-    to.sealingKey,
-    utf8(name.slice(0, SHARE_NAME_LENGTH_MAX)),
-    shareContext(document),
-  )
-
+  const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
+  const body = await seal(host.suite, to.sealingKey, plaintext, shareContext(document))
   if (body === undefined) {
     throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
   }
@@ -85,6 +79,7 @@ export class ShareInbox {
         return listener.received(frame)
       }
 
+      // The edge announces a deletion as a share without content.
       if (share.sealed.length > 0) {
         this.#received.set(shareKey(share), share)
       } else {
@@ -114,24 +109,23 @@ export class ShareInbox {
 
     for (const { document, sender: sharedBy, atMs, sealed } of received) {
       const known = stored.find(
-        (each) => each.document === document && each.atMs === atMs && each.sharedBy === sharedBy,
+        (share) =>
+          share.document === document && share.atMs === atMs && share.sharedBy === sharedBy,
       )
+      if (known !== undefined) {
+        shares.push(known)
+        continue
+      }
 
       // A share that does not decrypt is listed without a name, so that the user can dismiss it.
-      const name = known
-        ? undefined
-        : await open(suite, await keys(), sealed, shareContext(document))
-      shares.push(
-        known ?? {
-          document,
-          sharedBy,
-          atMs,
-          ...(name?.length && { name: new TextDecoder().decode(name) }),
-        },
-      )
+      const name = await open(suite, await keys(), sealed, shareContext(document))
+      const share = { document, sharedBy, atMs }
+      shares.push(name?.length ? { ...share, name: new TextDecoder().decode(name) } : share)
     }
 
-    if (shares.length !== stored.length || shares.some((share) => !stored.includes(share))) {
+    const hasChanged =
+      shares.length !== stored.length || shares.some((share) => !stored.includes(share))
+    if (hasChanged) {
       await storage.commit(new Map([['shares', encodeCbor(shares, 'shares')]]))
     }
 

@@ -4,16 +4,20 @@
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { fetchKeys, usersOf } from '../users/index.ts'
 import { listedName } from './catalogue.ts'
+import type { Sharing } from './member-list.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { deleteShare, putShare } from './shares.ts'
-import type { Sharing } from './synced-document.ts'
 
 /**
  * How long we wait for the catalogue, which has the name of a document that was opened by its URL.
  */
 const NAME_WAIT_MS = 3_000
 
-export function sharingOf(documents: OpenDocuments, document: string, ownName?: string): Sharing {
+export function createSharing(
+  documents: OpenDocuments,
+  document: string,
+  ownName?: string,
+): Sharing {
   const { host, edge } = documents
   const users = usersOf(host.waypost)
   return {

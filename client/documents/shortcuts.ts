@@ -4,32 +4,49 @@
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { EarlyStorage } from '../core/internals.ts'
-import type { Target } from './arguments.ts'
+import type { DocumentTarget } from './arguments.ts'
 import { FOLDERS } from './device-log.ts'
 
-type Owner = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
-export type Shortcut = Target & { readonly password: string | undefined }
+type ShortcutStore = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
+export type Shortcut = DocumentTarget & { readonly password: string | undefined }
 
 /** Resolves to the document's id. */
-export async function readShortcut(owner: Owner, shortcut: Shortcut): Promise<string | undefined> {
-  const id = await owner.storage.get(await keyOf(owner, shortcut))
+export async function readShortcut(
+  store: ShortcutStore,
+  shortcut: Shortcut,
+): Promise<string | undefined> {
+  const key = await storageKey(store, shortcut)
+  const id = await store.storage.get(key)
   return id && new TextDecoder().decode(id)
 }
 
-export async function saveShortcut(owner: Owner, shortcut: Shortcut, id: string): Promise<void> {
-  if ((await readShortcut(owner, shortcut)) !== id) {
-    await owner.storage.commit(new Map([[await keyOf(owner, shortcut), utf8(id)]]))
+export async function saveShortcut(
+  store: ShortcutStore,
+  shortcut: Shortcut,
+  id: string,
+): Promise<void> {
+  if ((await readShortcut(store, shortcut)) !== id) {
+    const key = await storageKey(store, shortcut)
+    await store.storage.commit(new Map([[key, utf8(id)]]))
   }
 }
 
 /** Resolves to the storage keys of all shortcuts to a document. */
-export async function shortcutsTo(storage: Owner['storage'], id: string): Promise<string[]> {
+export async function shortcutsTo(
+  storage: ShortcutStore['storage'],
+  id: string,
+): Promise<string[]> {
   const shortcuts = await storage.list(FOLDERS.shortcut)
   return shortcuts.filter(([, target]) => equalBytes(target, utf8(id))).map(([key]) => key)
 }
 
 /** The identity counts, because a name may lead to another document after a replacement. */
-async function keyOf({ suite, identityId }: Owner, { name, url, room, password }: Shortcut) {
+async function storageKey(
+  { suite, identityId }: ShortcutStore,
+  { name, url, room, password }: Shortcut,
+) {
   const text = JSON.stringify({ identityId, name, id: url && toBase64url(url.id), room, password })
-  return FOLDERS.shortcut + toBase64url(await suite.hash.sha256(utf8(text)))
+  const hash = await suite.hash.sha256(utf8(text))
+
+  return FOLDERS.shortcut + toBase64url(hash)
 }

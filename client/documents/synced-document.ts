@@ -3,29 +3,21 @@
 
 import { applyUpdate, Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
-import { ROLES } from '../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
-import type { UserRecord } from '../../protocol/users/directory.ts'
 import {
   type CallOptions,
-  checkChoice,
   checkOptions,
   type FeatureHost,
   Listeners,
   type On,
-  wallClockMs,
   within,
 } from '../core/index.ts'
-import { getExtensions, REAL_TIME } from '../core/internals.ts'
-import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
-import { formatUrl, parseUrl } from './document-url.ts'
+import { REAL_TIME } from '../core/internals.ts'
+import type { DocumentVersion, Member, Role, SharedDocument } from './api.ts'
+import { formatUrl } from './document-url.ts'
 import type { RosterTask } from './log-sync.ts'
-import type { PublishedIdentity } from './membership.ts'
+import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
@@ -44,44 +36,14 @@ const CLOSE_STORAGE_MS = 9_000
  */
 const WITHDRAW_WAIT_MS = 5_000
 
-/** Looks up users, and tells them about this document (sharing.ts). */
-export interface Sharing {
-  userIdOf(id: PeerId): Promise<string | undefined>
-  find(userId: string): Promise<UserRecord>
-  /** Resolves to every key that the user has or had, whether or not it is trusted. */
-  keysOf(userId: string): Promise<string[]>
-  /** Throws if the key belongs to a user whose new key awaits approval. */
-  checkKey(id: PeerId): void
-  /**
-   * Calls `addMember` with the user's published keys, and then puts the document into the user's
-   * list if it resolves to true.
-   */
-  share(
-    user: UserRecord,
-    addMember: (identity: PublishedIdentity) => Promise<boolean>,
-  ): Promise<void>
-  withdraw(id: PeerId): Promise<void>
-}
-
-type Person = Parameters<DocumentMembers['add']>[0]
-
-type Events = { status(): void; members(members: Member[]): void }
+type SyncedDocumentEvents = { status(): void; members(members: Member[]): void }
 
 export class SyncedDocument {
   readonly id: string
   readonly doc: Doc
   readonly presence: DocumentPresence
   readonly url: string
-  readonly members: DocumentMembers = {
-    list: () => this.#list(),
-    invite: (role, options) => this.#invite(role, options),
-    add: (who, role, options) =>
-      this.#within('add', (limits) => this.#add(who, role, limits), options),
-    remove: (who, options) =>
-      this.#within('remove', (limits) => this.#remove(who, limits), options),
-  }
-  /** Resolves to the name that invite URLs carry. */
-  findName = async () => ''
+  readonly members: MemberList
   /** True while `delete()` waits for the edge. */
   isDeleting = false
   /** False for the catalogue and for the background sync, which hold no new work of the user. */
@@ -89,18 +51,10 @@ export class SyncedDocument {
   /** Aborted once the document has closed. It outlasts the client's signal, for the last flush. */
   readonly #lifetime = new AbortController()
   readonly #host: FeatureHost
-  readonly #id: Uint8Array
   readonly #replica: Replica
-  readonly #listeners = new Listeners<Events>('document', ['status', 'members'])
+  readonly #listeners = new Listeners<SyncedDocumentEvents>('document', ['status', 'members'])
   readonly #closed: () => void
   #reported: Record<'status' | 'members' | 'roster', string>
-  #sharing: (() => Promise<Sharing>) | undefined
-  /** The members about whom we have asked the directory since the document was opened. */
-  readonly #lookedUp = new Set<string>()
-  /** The members' user ids after the last lookup, for detecting a change. */
-  #memberUsers = ''
-  /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
-  readonly #lookups = new SerialQueue()
   #closing: Promise<void> | undefined
   #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
@@ -112,14 +66,18 @@ export class SyncedDocument {
     this.presence = replica.presence
     this.url = formatUrl({ id, room: replica.room })
     this.#host = host
-    this.#id = id
     this.#replica = replica
     this.#closed = closed
+    this.members = new MemberList(host, replica, this)
     this.#reported = this.#state
   }
 
+  get isClosing(): boolean {
+    return this.#closing !== undefined
+  }
+
   get role(): Role | undefined {
-    return this.#hasLostAccess ? undefined : this.#replica.membership.role
+    return this.hasLostAccess ? undefined : this.#replica.membership.role
   }
 
   /** The room that this document belongs to, if any. */
@@ -132,7 +90,7 @@ export class SyncedDocument {
     return this.#replica.membership.self.accessKey
   }
 
-  get #hasLostAccess(): boolean {
+  get hasLostAccess(): boolean {
     return this.problem === 'removed' || this.problem === 'deleted'
   }
 
@@ -164,10 +122,11 @@ export class SyncedDocument {
   get problem(): DocumentProblem | undefined {
     const { log, device } = this.#replica
     const storageProblem = device.hasFailed ? 'storage-failed' : undefined
-    return this.#problemOfCopy ?? storageProblem ?? log.problem ?? this.#problemOfReader
+    return this.#contentProblem ?? storageProblem ?? log.problem ?? this.#readerProblem
   }
 
-  get #problemOfCopy(): DocumentProblem | undefined {
+  /** A problem of this Y.Doc, which reconnecting cannot solve. */
+  get #contentProblem(): DocumentProblem | undefined {
     const { log, isDamaged, isDiscarded } = this.#replica
     if (log.problem === 'deleted') {
       return 'deleted'
@@ -180,7 +139,7 @@ export class SyncedDocument {
     return isDamaged ? 'damaged' : undefined
   }
 
-  get #problemOfReader(): DocumentProblem | undefined {
+  get #readerProblem(): DocumentProblem | undefined {
     const { membership, hasDiverged } = this.#replica
     return hasDiverged && membership.isReader ? 'read-only' : undefined
   }
@@ -208,7 +167,7 @@ export class SyncedDocument {
     )
   }
 
-  readonly on: On<Events> = (event, listener) => this.#listeners.add(event, listener)
+  readonly on: On<SyncedDocumentEvents> = (event, listener) => this.#listeners.add(event, listener)
 
   acceptInvitation(invitation: Replica['membership']['invitation']): void {
     this.#replica.membership.invitation = invitation
@@ -221,11 +180,11 @@ export class SyncedDocument {
     this.#reported = this.#state
 
     if (before.members !== this.#reported.members) {
-      this.#listeners.emit('members', this.#list())
+      this.#listeners.emit('members', this.members.list())
     }
 
     if (before.roster !== this.#reported.roster) {
-      this.#identifyMembers()
+      this.members.identifyMembers()
     }
 
     if (before.status !== this.#reported.status) {
@@ -233,27 +192,20 @@ export class SyncedDocument {
     }
   }
 
-  /**
-   * Enables the member functions that need the user directory. A document that only syncs in the
-   * background does without them.
-   */
-  enableSharing(load: () => Promise<Sharing>): void {
-    this.#sharing = load
-    this.#identifyMembers()
-  }
-
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
   async until(what: string, condition: () => boolean, limits?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const stop = this.on('status', () => condition() && resolve())
-
-    if (condition()) {
-      resolve()
+    const check = () => {
+      if (condition()) {
+        resolve()
+      }
     }
 
-    await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(
-      stop,
-    )
+    const stopChecking = this.on('status', check)
+    check()
+
+    const ownLimits = callLimits(what, limits, this.#host, this.#replica)
+    await within(what, ownLimits, () => promise).finally(stopChecking)
   }
 
   async sync(options: CallOptions = {}): Promise<void> {
@@ -294,7 +246,7 @@ export class SyncedDocument {
   /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
   get syncError(): WaypostError | undefined {
     const { log } = this.#replica
-    const problem = this.#problemOfCopy ?? log.confirmedProblem ?? this.#problemOfReader
+    const problem = this.#contentProblem ?? log.confirmedProblem ?? this.#readerProblem
     if (problem === undefined) {
       return undefined
     }
@@ -312,11 +264,17 @@ export class SyncedDocument {
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
     const failed = new AbortController()
-    const check = () => this.syncError && failed.abort(this.syncError)
+    const check = () => {
+      const error = this.syncError
+      if (error !== undefined) {
+        failed.abort(error)
+      }
+    }
+
     const stopChecking = this.on('status', check)
     check()
 
-    const limits = limitsOf('sync', options, this.#host, this.#replica)
+    const limits = callLimits('sync', options, this.#host, this.#replica)
     const closed = AbortSignal.any([failed.signal, this.#lifetime.signal])
     await within('sync', { ...limits, closed }, work).finally(stopChecking)
   }
@@ -337,7 +295,7 @@ export class SyncedDocument {
       }
     }
 
-    const { updates, savedAtMs } = await this.#within('versionAt', download, options)
+    const { updates, savedAtMs } = await this.within('versionAt', download, options)
 
     const doc = new Doc()
     applyUpdates(doc, updates)
@@ -359,26 +317,22 @@ export class SyncedDocument {
 
       const update = restoringUpdate(this.doc, version.doc)
       if (update === undefined) {
-        throw new WaypostError(
-          'too-large',
-          'restore: the content is nested too deeply to replace',
-          {
-            hint: 'Pass `version.doc` as the `doc` of a new document.',
-          },
-        )
+        const problem = 'restore: the content is nested too deeply to replace'
+        const hint = 'Pass `version.doc` as the `doc` of a new document.'
+        throw new WaypostError('too-large', problem, { hint })
       }
 
       applyUpdate(this.doc, update)
       await this.sync(limits)
     }
 
-    await this.#within('restore', replaceContent, options)
+    await this.within('restore', replaceContent, options)
   }
 
   async delete(options?: CallOptions): Promise<void> {
     // The application's server is the admin of a room's document.
     if (this.role !== 'admin') {
-      this.#requireMemberList('delete')
+      this.members.requireMemberList('delete')
     }
 
     const { membership } = this.#replica
@@ -395,7 +349,7 @@ export class SyncedDocument {
 
     const withdrawAll = async () => {
       for (const slot of membership.roster.members) {
-        await this.#withdrawShare(slot)
+        await this.members.withdrawShare(slot)
       }
     }
 
@@ -411,11 +365,12 @@ export class SyncedDocument {
     return this.#closing
   }
 
+  /** Strings that change whenever an event is due. */
   get #state() {
     const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.#hasLostAccess} ${this.#memberUsers}`
+    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsSnapshot}`
 
     return { status, members, roster: `${version} ${this.synced}` }
   }
@@ -424,7 +379,7 @@ export class SyncedDocument {
     const { log, device } = this.#replica
     const mayBeReachable = log.isSynced || (this.hasHandles && log.cause === undefined)
     await Promise.all([
-      mayBeReachable && this.#flush(CLOSE_FLUSH_MS),
+      mayBeReachable ? this.#flush(CLOSE_FLUSH_MS) : undefined,
       withDeadline(device.commit(), CLOSE_FLUSH_MS, () => {}),
     ])
 
@@ -476,194 +431,6 @@ export class SyncedDocument {
     await this.#whileSyncable({ timeoutMs }, sendAll).catch(() => {})
   }
 
-  #list(): Member[] {
-    const { roster, hasPassword, room } = this.#replica.membership
-
-    // A removed member cannot read the entry that removed it, so its list is out of date.
-    return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(
-      ({ id, role }) => ({
-        id: peerIdText(id),
-        userId: getExtensions(this.#host).userOfKey?.(peerIdText(id)),
-        role,
-      }),
-    )
-  }
-
-  /** The directory, if this client's edge can have one. */
-  get #directory(): Promise<Sharing> | undefined {
-    return this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
-      ? this.#sharing?.()
-      : undefined
-  }
-
-  /** A lookup that fails is repeated when the document reconnects or its members change. */
-  #identifyMembers(): void {
-    const identify = async () => {
-      for (const { id, userId } of this.#list()) {
-        const isKnown = userId !== undefined && this.#lookedUp.has(id)
-        const directory = isKnown || this.#closing ? undefined : await this.#directory
-        if (directory === undefined) {
-          continue
-        }
-
-        const found = await directory.userIdOf(id as PeerId)
-        this.#lookedUp.add(id)
-
-        if (found !== userId) {
-          this.#memberUsers = JSON.stringify(this.#list().map((member) => member.userId))
-          this.report()
-        }
-      }
-    }
-
-    this.#lookups.run(identify).catch(this.#host.report.failure('looking up members'))
-  }
-
-  async #find(who: Person): Promise<UserRecord | undefined> {
-    if (typeof who !== 'string') {
-      return (await this.#sharing?.())?.find(who.userId)
-    }
-
-    const directory = await this.#directory
-    const userId = await directory?.userIdOf(who as PeerId)
-    directory?.checkKey(who as PeerId)
-
-    return userId === undefined ? undefined : directory?.find(userId)
-  }
-
-  async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
-    this.#requireMemberList('add')
-    checkChoice('add: role', role, ROLES)
-
-    if (typeof who === 'string' ? !isPeerId(who) : typeof who?.userId !== 'string') {
-      throw new TypeError('add: expected { userId } or a peer id')
-    }
-
-    const { membership } = this.#replica
-    const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
-      await this.#change(
-        'add',
-        () => membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId)),
-        limits,
-      )
-
-      // A member that has moved to another key needs no share.
-      return membership.roster.find(identity.id) !== undefined
-    }
-
-    const user = await this.#find(who)
-    if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
-      return (await this.#sharing?.())?.share(user, (identity) => add(identity, user.previousIds))
-    }
-
-    const [member] = membership.roster.follow(parsePeerId(who as string))
-    if (member !== undefined) {
-      await add(member, [who as string])
-      return
-    }
-
-    throw new WaypostError('not-found', 'add: this peer is neither a member nor a logged-in user', {
-      reason: 'user-unknown',
-      hint: 'Send it a URL from `members.invite()`.',
-    })
-  }
-
-  async #invite(role: Role, options?: CallOptions): Promise<string> {
-    this.#requireMemberList('invite')
-    checkChoice('invite: role', role, ROLES)
-
-    const { suite } = this.#host
-    const seed = suite.random(32)
-    const guest = await memberKeys(suite, seed)
-    const name = await this.findName()
-    await this.#change(
-      'invite',
-      () => this.#replica.membership.invite(guest, role, wallClockMs()),
-      options,
-    )
-
-    return formatUrl({ id: this.#id, seed, name })
-  }
-
-  async #remove(who: Person, limits: CallOptions): Promise<void> {
-    this.#requireMemberList('remove')
-    const { membership } = this.#replica
-    const { suite, self } = this.#host
-    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
-    const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
-    const userId = typeof who === 'string' ? undefined : who?.userId
-    if (seed === undefined && peer === undefined && typeof userId !== 'string') {
-      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
-    }
-
-    // A user may still be a member under identities that it has replaced, and those may have been
-    // stolen.
-    const userKeys = userId === undefined ? [] : await (await this.#sharing?.())?.keysOf(userId)
-    const peers = peer === undefined ? (userKeys ?? []) : [peer]
-    if (peers.includes(self.id)) {
-      return this.#change('remove', () => membership.leave(), limits)
-    }
-
-    const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
-    let removed: RosterSlot | undefined
-
-    // This runs again after every change of the roster, until none of the member's slots is left.
-    const build = async () => {
-      const [slot] = ids.flatMap((id) => membership.roster.follow(id))
-      removed = slot ?? removed
-
-      const isUsedInvitation =
-        removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
-      if (removed && !isUsedInvitation) {
-        return slot && membership.remove(slot.id, wallClockMs())
-      }
-
-      throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
-        hint: 'See `members.list()`.',
-      })
-    }
-
-    await this.#change('remove', build, limits)
-
-    if (removed) {
-      await this.#withdrawShare(removed)
-    }
-  }
-
-  /**
-   * Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss
-   * it.
-   */
-  async #withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
-    if (!isAdded) {
-      return
-    }
-
-    await this.#directory
-      ?.then((sharing) => sharing.withdraw(peerIdText(id)))
-      .catch(this.#host.report.failure('withdrawing a share'))
-  }
-
-  #requireMemberList(what: string): void {
-    const { room, hasPassword } = this.#replica.membership
-    if (room !== undefined) {
-      const problem = `${what}: a room's document has no admins or member list`
-      throw new WaypostError('not-allowed', problem, {
-        hint: 'It belongs to everyone who may enter the room.',
-      })
-    }
-
-    if (hasPassword) {
-      const problem = `${what}: a password-protected document has no members`
-      throw new WaypostError('not-allowed', problem, { hint: 'Open it without a password.' })
-    }
-  }
-
-  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
-    this.#requireMemberList(what)
-    return this.changeRoster(what, build, options)
-  }
-
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
   async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
     const { log } = this.#replica
@@ -680,22 +447,20 @@ export class SyncedDocument {
     const task = { ...Promise.withResolvers<void>(), build }
     log.rosterTasks.add(task)
     void log.sendDue()
-    await this.#within(what, () => task.promise, options).finally(() =>
-      log.rosterTasks.delete(task),
-    )
+    await this.within(what, () => task.promise, options).finally(() => log.rosterTasks.delete(task))
   }
 
   /**
    * Runs the work under the call's limits. The work passes the limits that it is given on to its
    * own steps.
    */
-  async #within<Result>(
+  async within<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
     options: CallOptions = {},
   ): Promise<Result> {
     checkOptions(what, options, ['timeoutMs', 'signal'])
-    const limits = limitsOf(what, options, this.#host, this.#replica)
+    const limits = callLimits(what, options, this.#host, this.#replica)
     return within(what, limits, (signal) => work({ ...options, signal }))
   }
 }
@@ -704,7 +469,7 @@ export class SyncedDocument {
  * Returns the timeout and abort signals for a call. The timeout error says why the document is not
  * connected, if that is known.
  */
-export function limitsOf(
+export function callLimits(
   what: string,
   { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},
   host: FeatureHost,

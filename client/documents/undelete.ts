@@ -8,7 +8,7 @@ import type { DocumentAccess, Membership } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { FoundDocument } from './opening.ts'
 import type { Replica } from './replica.ts'
-import { sharingOf } from './sharing.ts'
+import { createSharing } from './sharing.ts'
 
 export async function undelete(
   documents: OpenDocuments,
@@ -19,15 +19,11 @@ export async function undelete(
   const { membership } = replica
 
   const { name } = origin
-  documents.note(access, {
-    isDeleted: false,
-    isRemoved: false,
-    openedAtMs: wallClockMs(),
-    ...(name && { name }),
-  })
+  const note = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
+  documents.note(access, name ? { ...note, name } : note)
 
   if (membership.role === 'admin' && membership.roster.deletions > 0) {
-    await tellMembers(documents, replica.id, membership, name)
+    await notifyMembers(documents, replica.id, membership, name)
   }
 }
 
@@ -41,7 +37,7 @@ export async function undeleteAtEdge(
   replica.membership.wantsUndelete = true
 
   await waitForEdge(documents, access, replica, limits).catch((error) => {
-    throw error.code === 'deleted' ? refusalOf(replica.membership) : error
+    throw error.code === 'deleted' ? refusedUndeletionError(replica.membership) : error
   })
   return replica
 }
@@ -67,7 +63,7 @@ async function waitForEdge(
   }
 }
 
-function refusalOf({ role }: Membership): WaypostError {
+function refusedUndeletionError({ role }: Membership): WaypostError {
   if (role !== 'admin') {
     return new WaypostError('not-allowed', 'only an admin can undelete the document')
   }
@@ -78,7 +74,7 @@ function refusalOf({ role }: Membership): WaypostError {
 }
 
 /** The members' devices have erased their copies, so the document reaches them as a new share. */
-async function tellMembers(
+async function notifyMembers(
   documents: OpenDocuments,
   id: string,
   { roster }: Membership,
@@ -88,19 +84,19 @@ async function tellMembers(
     return
   }
 
-  const sharing = sharingOf(documents, id, name)
+  const sharing = createSharing(documents, id, name)
   const failures: unknown[] = []
 
   for (const member of roster.members) {
-    const tell = async () => {
+    try {
       const userId = await sharing.userIdOf(peerIdText(member.id))
-      const user = userId === undefined ? undefined : await sharing.find(userId)
-      if (user !== undefined) {
+      if (userId !== undefined) {
+        const user = await sharing.find(userId)
         await sharing.share(user, async () => true)
       }
+    } catch (error) {
+      failures.push(error) // The other members are still notified.
     }
-
-    await tell().catch((error) => failures.push(error))
   }
 
   if (failures.length > 0) {

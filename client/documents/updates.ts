@@ -1,4 +1,5 @@
-// Applies and merges Yjs updates, and tracks which insertions and deletions they contain.
+// Applies and merges Yjs updates. A malicious writer can make an update that decodes, but that
+// damages the Y.Doc to which it is applied. We call such an update *harmful*.
 
 import * as Y from 'yjs'
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
@@ -9,6 +10,8 @@ import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
  * and JavaScript engines overflow their stack at about 5,000 levels.
  */
 const DELETED_DEPTH_MAX = 1_000
+/** The most updates that go into one call of `Y.mergeUpdates`. */
+const MERGED_AT_ONCE_MAX = 32
 
 /**
  * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws
@@ -51,11 +54,15 @@ export function tryUpdates(doc: Y.Doc, updates: readonly Uint8Array[]): boolean 
 }
 
 function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
+  if (!struct.deleted) {
+    return false
+  }
+
   let depth = 0
-  if (struct.deleted) {
-    for (let item = struct as Y.Item | null; item; item = (item.parent as Y.Map<unknown>)?._item) {
-      depth++
-    }
+  let item = struct as Y.Item | null | undefined
+  while (item) {
+    depth++
+    item = (item.parent as Y.Map<unknown> | null)?._item
   }
 
   return depth > DELETED_DEPTH_MAX
@@ -67,7 +74,11 @@ function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
  */
 export function isFormatCleanup(transaction: Y.Transaction): boolean {
   const { beforeState, afterState, deleteSet } = transaction
-  let isCleanup = [...afterState].every(([client, clock]) => beforeState.get(client) === clock)
+  const hasNoInsertions = [...afterState].every(
+    ([client, clock]) => beforeState.get(client) === clock,
+  )
+
+  let isCleanup = hasNoInsertions
   Y.iterateDeletedStructs(transaction, deleteSet, (struct) => {
     isCleanup &&= struct instanceof Y.Item && !struct.countable
   })
@@ -82,7 +93,8 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const isHarmedAt = (last: number) => !mergeLog(rest.slice(0, last + 1))
 
   while (rest.length > 0 && !mergeLog(rest)) {
-    harmful.push(...rest.splice(firstIndex(rest.length - 1, isHarmedAt), 1))
+    const index = firstIndex(rest.length - 1, isHarmedAt)
+    harmful.push(...rest.splice(index, 1))
   }
 
   return harmful
@@ -97,11 +109,11 @@ export function withoutHarmful(updates: readonly Uint8Array[]): Uint8Array[] {
  * Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates.
  */
 export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
-  if (updates.length <= 32) {
+  if (updates.length <= MERGED_AT_ONCE_MAX) {
     return Y.mergeUpdates(updates)
   }
 
-  const half = updates.length >> 1
+  const half = Math.floor(updates.length / 2)
   return Y.mergeUpdates([mergeInHalves(updates.slice(0, half)), mergeInHalves(updates.slice(half))])
 }
 
@@ -112,98 +124,4 @@ export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
 export function decodeUpdate(update: Uint8Array): ReturnType<typeof Y.decodeUpdate> | undefined {
   const decoded = unlessThrown(() => Y.decodeUpdate(update))
   return decoded?.structs.every(({ length }) => length > 0) ? decoded : undefined
-}
-
-/** Sorted ranges that neither overlap nor touch. */
-type Ranges = [from: number, to: number][]
-
-/**
- * The ranges of Yjs clocks that a set of updates inserts and deletes. Used to check whether one set
- * contains another.
- */
-export class Coverage {
-  /** Ranges by Yjs client id. A client's deletions are stored under `-id - 1`. */
-  readonly #ranges = new Map<number, Ranges>()
-
-  /** Returns undefined if the update is malformed. */
-  static of(update: Uint8Array): Coverage | undefined {
-    const decoded = decodeUpdate(update)
-    if (decoded === undefined) {
-      return undefined
-    }
-
-    const coverage = new Coverage()
-    for (const struct of decoded.structs) {
-      if (!(struct instanceof Y.Skip)) {
-        coverage.#add(struct.id.client, struct.id.clock, struct.length)
-      }
-    }
-
-    for (const [client, ranges] of decoded.ds.clients) {
-      for (const { clock, len } of ranges) {
-        coverage.#add(-client - 1, clock, len)
-      }
-    }
-
-    return coverage
-  }
-
-  /** A Yjs state vector that covers each client's insertions up to the first gap. */
-  get stateVector(): Uint8Array {
-    const clocks = new Map<number, number>()
-    for (const [client, [first]] of this.#ranges) {
-      if (client >= 0 && first?.[0] === 0) {
-        clocks.set(client, first[1])
-      }
-    }
-
-    return Y.encodeStateVector(clocks)
-  }
-
-  add(other: Coverage | undefined): this {
-    for (const [client, ranges] of other ? other.#ranges : []) {
-      for (const [from, to] of ranges) {
-        this.#add(client, from, to - from)
-      }
-    }
-
-    return this
-  }
-
-  contains(other: Coverage): boolean {
-    return [...other.#ranges].every(([client, ranges]) => {
-      const own = this.#ranges.get(client) ?? []
-      return ranges.every(
-        ([from, to]) => (own[firstReaching(own, to)]?.[0] ?? Number.POSITIVE_INFINITY) <= from,
-      )
-    })
-  }
-
-  #add(client: number, from: number, length: number): void {
-    if (length <= 0) {
-      return
-    }
-
-    // Most clients keep a single range, and an array that starts empty would reserve room for 17.
-    const ranges = this.#ranges.get(client)
-    if (ranges === undefined) {
-      this.#ranges.set(client, [[from, from + length]])
-      return
-    }
-
-    const first = firstReaching(ranges, from)
-    const merged: Ranges[number] = [from, from + length]
-    let end = first
-    for (let next = ranges[end]; next !== undefined && next[0] <= merged[1]; next = ranges[++end]) {
-      merged[0] = Math.min(merged[0], next[0])
-      merged[1] = Math.max(merged[1], next[1])
-    }
-
-    ranges.splice(first, end - first, merged)
-  }
-}
-
-/** Returns the index of the first range that ends at this clock or later. */
-function firstReaching(ranges: Ranges, clock: number): number {
-  return firstIndex(ranges.length, (index) => (ranges[index]?.[1] ?? 0) >= clock)
 }

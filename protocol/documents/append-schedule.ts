@@ -120,7 +120,7 @@ export class AppendSchedule {
     this.#pausedUntilMs = 0
   }
 
-  /** A checkpoint lacks this much of the log that it has replaced. */
+  /** Called when a checkpoint lacks `bytes` of content that the log had before it. */
   contentOmitted(bytes: number, nowMs: number): void {
     this.#startDayIfDue(nowMs)
 
@@ -131,14 +131,12 @@ export class AppendSchedule {
     this.#today.repairedBytes += bytes
   }
 
-  /**
-   * Nothing may be appended meanwhile, however urgent, since an entry takes all pending content.
-   */
+  /** While this is true, not even urgent edits are appended, as the entry would include the repair. */
   isRepairPaused(nowMs: number): boolean {
     return nowMs < this.#repairAtMs
   }
 
-  /** A new epoch means that somebody has lost access, so another repair may last. */
+  /** A new epoch may have removed the author of the false checkpoints, so repairs resume. */
   setEpoch(epoch: number): void {
     if (epoch > this.#epoch) {
       this.#epoch = epoch
@@ -166,9 +164,15 @@ export class AppendSchedule {
 
   /** Returns when to adopt an edit that arrives now, which is after its author's longest wait. */
   adoptAtMs(nowMs: number): number {
-    const periodMs = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries ? 1 : ADOPT_BATCH_MS
-    const delayMs = ADOPT_DELAY_MS * (1 + this.#jitter) + (this.#isCrowded ? LEADER_JITTER_MS : 0)
-    return Math.ceil(nowMs / periodMs) * periodMs + delayMs
+    // Beyond the daily allowance, edits wait for the next batch, so that they share one entry.
+    const hasEntriesLeft = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries
+    const periodMs = hasEntriesLeft ? 1 : ADOPT_BATCH_MS
+    const periodEndMs = Math.ceil(nowMs / periodMs) * periodMs
+
+    const leaderDelayMs = this.#isCrowded ? LEADER_JITTER_MS : 0
+    const delayMs = ADOPT_DELAY_MS * (1 + this.#jitter) + leaderDelayMs
+
+    return periodEndMs + delayMs
   }
 
   /** Includes the edits that are due by `dueByMs` in the next entry, and returns their size. */

@@ -7,7 +7,7 @@
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
-import { DAY_MS, NEVER } from '../core/base/units.ts'
+import { DAY_MS, HOUR_MS, MINUTE_MS, NEVER } from '../core/base/units.ts'
 import { DOCUMENT_KEEP_ALIVE_MS, DOCUMENT_RETRY_MS } from './limits.ts'
 
 /** How many days of usage history the catalogue keeps for each document. */
@@ -17,13 +17,13 @@ const FREQUENT_DOCUMENTS = 50
 
 /** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
 const REFRESHED = { newest: 3, stalest: 2 } as const
-const REFRESH_PERIOD_MS = 3_600_000
+const REFRESH_PERIOD_MS = HOUR_MS
 /** A backlog is synced in batches, which leave the application most of its 100 sockets a minute. */
-const BATCH = { documents: 40, pauseMs: 60_000 } as const
+const BATCH = { documents: 40, pauseMs: MINUTE_MS } as const
 /** This delay keeps a round from competing with the documents that are being opened. */
 const START_DELAY_MS = 3_000
 /** The longest that a change of the catalogue, or the retry of a failed round, has to wait. */
-const WORK_DELAY_MAX_MS = 600_000
+const WORK_DELAY_MAX_MS = 10 * MINUTE_MS
 
 export interface ClosedDocument {
   readonly id: string
@@ -40,7 +40,7 @@ export interface ClosedDocument {
 export interface RoundOptions {
   readonly dateMs: number
   readonly isRefresh: boolean
-  /** In the browser's data saver mode, a new device skips the last phase. */
+  /** In the browser's data saver mode, a new device skips the rarely used documents. */
   readonly savesData: boolean
 }
 
@@ -56,11 +56,12 @@ export function planRound(
     .sort((a, b) => ageMs(b) - ageMs(a))
   const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
 
+  // The backlog has the documents that this device lacks, or that the edge may soon delete.
   const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) =>
     checkedAtMs === undefined || (checkedAtMs < openedAtMs && openedAtMs <= dateMs)
   const { recent, frequent, rest } = splitIntoPhases(documents, dateMs)
-  const missing = [...recent, ...frequent, ...(savesData ? [] : rest)].filter(isOutdated)
-  const backlog = [...missing, ...expiring]
+  const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rest]
+  const backlog = [...wanted.filter(isOutdated), ...expiring]
 
   const refreshed = [
     ...recent.slice(0, REFRESHED.newest),

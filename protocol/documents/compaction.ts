@@ -34,6 +34,8 @@ export function isCheckpointDue(size: LogSize, entriesMax: number): boolean {
   return size.tailEntries >= entriesMax || size.tailBytes >= tailBytesMax
 }
 
+const BACKUPS_MAX = 2
+
 export interface Backups<Log> {
   /** At most two logs, the older one first. */
   readonly logs: readonly Log[]
@@ -43,7 +45,7 @@ export interface Backups<Log> {
 
 /** Returns the same object if the visit changes nothing. */
 export function afterAdminVisit<Log>(backups: Backups<Log>, nowMs: number): Backups<Log> {
-  const startsWindow = backups.logs.length === 2 && backups.visitedAtMs === undefined
+  const startsWindow = backups.logs.length === BACKUPS_MAX && backups.visitedAtMs === undefined
   return startsWindow ? { ...backups, visitedAtMs: nowMs } : backups
 }
 
@@ -54,7 +56,7 @@ export function afterCheckpoint<Log>(
   nowMs: number,
 ): Backups<Log> {
   const { logs, visitedAtMs } = backups
-  if (logs.length < 2) {
+  if (logs.length < BACKUPS_MAX) {
     return { logs: [...logs, replaced] }
   }
 

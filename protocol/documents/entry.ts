@@ -1,4 +1,4 @@
-// The layout of entries. README.md in this folder describes each field.
+// The layout of the signed entries that make up a document's roster and log. README.md in this folder describes each field.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -34,6 +34,18 @@ export type EntryKind = (typeof KINDS)[number]
 export type DocumentRole = (typeof ROLES)[number]
 /** A group is a slot that many users share, so it can never be an admin. */
 export type GroupRole = Exclude<DocumentRole, 'admin'>
+
+export function isLowerRole(role: DocumentRole, other: DocumentRole): boolean {
+  return ROLES.indexOf(role) < ROLES.indexOf(other)
+}
+
+/** The size of the fields before an entry's body. */
+const CONTENT_HEADER_BYTES = 40
+/** The size of the signature's length and the number of envelopes. */
+const LENGTH_FIELDS_BYTES = 4
+
+/** The kinds of entries that one admin can cover with a single signature. */
+const RUN_KINDS: readonly EntryKind[] = ['invite', 'add', 'remove', 'group']
 
 const CONTENT = t.prefixed(
   FORMAT,
@@ -75,7 +87,7 @@ const SIGNED = t.record({
 })
 
 export function entryContent(fields: EntryFields): Uint8Array {
-  return t.encode(CONTENT, fields, 40 + fields.body.length)
+  return t.encode(CONTENT, fields, CONTENT_HEADER_BYTES + fields.body.length)
 }
 
 export function encodeLogEntry(
@@ -86,7 +98,8 @@ export function encodeLogEntry(
 
 export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'content'>): number {
   const { signature, envelopes, content } = entry
-  return 4 + signature.length + envelopes.length * KEY_ENVELOPE_BYTES + content.length
+  const envelopeBytes = envelopes.length * KEY_ENVELOPE_BYTES
+  return LENGTH_FIELDS_BYTES + signature.length + envelopeBytes + content.length
 }
 
 /**
@@ -94,9 +107,7 @@ export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'c
  * admin made both, and `next` contains the other's hash.
  */
 export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
-  const areByAdmin = [entry, next].every(({ kind }) =>
-    ['invite', 'add', 'remove', 'group'].includes(kind),
-  )
+  const areByAdmin = RUN_KINDS.includes(entry.kind) && RUN_KINDS.includes(next.kind)
   return areByAdmin && next.signer === entry.signer && equalBytes(next.previous, entry.hash)
 }
 
@@ -132,7 +143,9 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   // A view would keep the envelopes in memory after they have been dropped.
   const detach = (view: Uint8Array) => (signed.envelopes.length > 0 ? view.slice() : view)
   const content = detach(signed.content)
-  return { ...t.decode(CONTENT, content), ...signed, content, signature: detach(signed.signature) }
+  const signature = detach(signed.signature)
+
+  return { ...t.decode(CONTENT, content), envelopes: signed.envelopes, content, signature }
 }
 
 const hash = t.bytes(SIZES.hash)

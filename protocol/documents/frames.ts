@@ -69,6 +69,7 @@ export const RESULTS = [
 ] as const
 export type RequestResult = (typeof RESULTS)[number]
 
+const FRAME_HEADER_BYTES = 5
 const FRAME = t.record({ kind: t.code(TYPES), number: t.u32, payload: t.rest })
 export type DocumentFrame = t.Infer<typeof FRAME>
 
@@ -77,7 +78,7 @@ export function documentFrame(
   number = 0,
   payload: Uint8Array = NO_BYTES,
 ) {
-  return t.encode(FRAME, { kind, number, payload }, 5 + payload.length)
+  return t.encode(FRAME, { kind, number, payload }, FRAME_HEADER_BYTES + payload.length)
 }
 
 export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
@@ -152,19 +153,22 @@ export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
   readonly isFinal?: boolean
 }
 
+const PAGE_FLAGS = { last: 1, restart: 2, final: 4 } as const
+
 export function pageFrame(page: LogPage) {
-  const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0) | (page.isFinal ? 4 : 0)
-  return documentFrame('page', 0, t.encode(PAGE, { ...page, flags }))
+  const last = page.isLast ? PAGE_FLAGS.last : 0
+  const restart = page.isRestart ? PAGE_FLAGS.restart : 0
+  const final = page.isFinal ? PAGE_FLAGS.final : 0
+
+  return documentFrame('page', 0, t.encode(PAGE, { ...page, flags: last | restart | final }))
 }
 
 export function parsePage(payload: Uint8Array): LogPage {
-  const { flags, ...page } = t.decode(PAGE, payload)
-  return {
-    ...page,
-    isLast: (flags & 1) !== 0,
-    isRestart: (flags & 2) !== 0,
-    ...((flags & 4) !== 0 && { isFinal: true }),
-  }
+  const { flags, ...fields } = t.decode(PAGE, payload)
+  const has = (flag: number) => (flags & flag) !== 0
+
+  const page = { ...fields, isLast: has(PAGE_FLAGS.last), isRestart: has(PAGE_FLAGS.restart) }
+  return has(PAGE_FLAGS.final) ? { ...page, isFinal: true } : page
 }
 
 /** A part of an earlier version. The last page has no entries. */

@@ -12,9 +12,9 @@ import {
   type EntryFields,
   type EntryKind,
   isEdit,
+  isLowerRole,
   type LogEntry,
   type MemberRecord,
-  ROLES,
   readMemberRecord,
   readRole,
   ZERO_HASH,
@@ -26,6 +26,8 @@ import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
  * `invite` rejects once the limit is reached.
  */
 const INVITATIONS_MAX = 10_000
+/** An invitation and the member who uses it take one slot each. */
+const SLOTS_MAX = 2 * INVITATIONS_MAX
 
 /**
  * How often a member who is not an admin may replace its key. Each replacement adds an entry and
@@ -60,8 +62,8 @@ export interface RosterSlot extends MemberRecord {
   /** True if this slot replaced one with a higher role. */
   readonly isDemoted?: boolean
   /**
-   * Set if a member moved here from another slot by replacing its key. `count` includes its earlier
-   * replacements.
+   * Set if a member moved here from another slot by replacing its key. `count` says how many times
+   * the member has done that.
    */
   readonly replaces?: { readonly slot: number; readonly count: number }
   /**
@@ -121,6 +123,11 @@ export class DocumentRoster {
     return this.epochs.length - 1
   }
 
+  /** The first version of the current epoch. */
+  get epochSince(): number {
+    return this.epochs.at(-1)?.since ?? 0
+  }
+
   /**
    * True while the document is deleted. The slots stay active, so that their holders can still read
    * the entry that proves it, and are members again after an `undelete`.
@@ -158,7 +165,7 @@ export class DocumentRoster {
    * and so knows keys that it must no longer have.
    */
   get needsNewKeys(): boolean {
-    const since = this.epochs.at(-1)?.since ?? 0
+    const since = this.epochSince
     const isExposed = this.slots.some(
       (slot) => (slot.isDemoted || slot.replaces) && slot.since > since,
     )
@@ -205,6 +212,7 @@ export class DocumentRoster {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
 
+  /** Returns the slot to which a member has moved from this one by replacing its key. */
   successorOf(slot: RosterSlot | undefined): RosterSlot | undefined {
     return slot && this.slots.find(({ replaces }) => replaces?.slot === slot.number)
   }
@@ -219,7 +227,8 @@ export class DocumentRoster {
     const isFollowed = (slot?: RosterSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
 
     for (const slot of this.slots) {
-      if (isFollowed(this.slots[slot.replaces?.slot ?? -1])) {
+      const predecessor = slot.replaces && this.slots[slot.replaces.slot]
+      if (isFollowed(predecessor)) {
         ids.add(toBase64url(slot.id))
       }
     }
@@ -230,9 +239,12 @@ export class DocumentRoster {
   /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */
   signerOf({ signer, version }: EntryFields): RosterSlot | undefined {
     const slot = this.slots[signer]
-    return slot && slot.since <= version && version < slot.until && version <= this.version
-      ? slot
-      : undefined
+    if (slot === undefined || version > this.version) {
+      return undefined
+    }
+
+    const wasActive = slot.since <= version && version < slot.until
+    return wasActive ? slot : undefined
   }
 
   /** Returns true if this is an edit or a checkpoint, and its signer is a writer or an admin. */
@@ -256,7 +268,7 @@ export class DocumentRoster {
   /** True if a removal has already decided which of this slot's entries stay valid. */
   isRotatedOut(slot: number): boolean {
     const until = this.slots[slot]?.until ?? Number.POSITIVE_INFINITY
-    return until <= (this.epochs.at(-1)?.since ?? 0)
+    return until <= this.epochSince
   }
 
   /**
@@ -264,8 +276,10 @@ export class DocumentRoster {
    * appended to the roster. Throws a WireError if the entry is malformed.
    */
   check(entry: EntryFields): RosterChange | undefined {
-    if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version))) {
-      return
+    const isNext =
+      entry.version === this.version && equalBytes(entry.previous, this.hashAt(this.version))
+    if (!isNext) {
+      return undefined
     }
 
     const from = new Reader(entry.body)
@@ -275,12 +289,16 @@ export class DocumentRoster {
     }
 
     from.end()
+
     const { added } = change
+    if (added === undefined) {
+      return change
+    }
 
     // The edge identifies members by their access hash, so a member who copied another member's
     // hash could take over that member's sockets.
     const isCopy = ({ id, accessHash }: RosterSlot) =>
-      added !== undefined && equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
+      equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
     return this.slots.some(isCopy) ? undefined : change
   }
 
@@ -289,7 +307,9 @@ export class DocumentRoster {
    * entries whose envelopes it has made obsolete.
    */
   apply(entry: LogEntry, { added, ended = [], rotation }: RosterChange): LogEntry[] {
-    const since = this.entries.push(entry)
+    this.entries.push(entry)
+    const since = this.version
+
     for (const slot of ended) {
       slot.until = since
     }
@@ -317,7 +337,7 @@ export class DocumentRoster {
       this.#retained.add(toBase64url(hash))
     }
 
-    const obsolete = this.entries.filter((each) => each !== entry && each.envelopes.length > 0)
+    const obsolete = this.entries.filter((other) => other !== entry && other.envelopes.length > 0)
     return [...obsolete.map(({ version }) => this.setEnvelopes(version, [])), entry]
   }
 
@@ -326,7 +346,7 @@ export class DocumentRoster {
    * whose signature covers one that stays. Returns true if any were discarded.
    */
   rewind(version: number): boolean {
-    let length = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
+    let length = Math.max(version, 1, this.epochSince)
     while (this.entries[length - 1]?.signature.length === 0) {
       length++
     }
@@ -350,12 +370,7 @@ export class DocumentRoster {
   #read(entry: EntryFields, from: Reader): RosterChange | undefined {
     const { kind } = entry
     if (this.version === 0) {
-      return kind === 'create'
-        ? {
-            added: { role: readRole(from), ...readMemberRecord(from) },
-            proof: from.bytes(SIZES.hash),
-          }
-        : undefined
+      return kind === 'create' ? this.#create(from) : undefined
     }
 
     const signer = this.signerOf(entry)
@@ -397,27 +412,29 @@ export class DocumentRoster {
       return this.#replace(signer, from)
     }
 
-    if (signer.role !== 'admin') {
-      return undefined
-    }
+    return signer.role === 'admin' ? this.#readAdminEntry(kind, signer, from) : undefined
+  }
 
-    if (kind === 'delete') {
-      return this.deletions < DELETIONS_MAX ? {} : undefined
+  #readAdminEntry(kind: EntryKind, signer: RosterSlot, from: Reader): RosterChange | undefined {
+    switch (kind) {
+      case 'delete':
+        return this.deletions < DELETIONS_MAX ? {} : undefined
+      case 'invite':
+        return this.#invite(signer, from)
+      case 'add':
+        return this.#add(signer, from)
+      case 'group':
+        return this.#group(from)
+      case 'remove':
+        return this.#remove(signer, from)
+      default:
+        return undefined
     }
+  }
 
-    if (kind === 'invite') {
-      return this.#invite(signer, from)
-    }
-
-    if (kind === 'add') {
-      return this.#add(signer, from)
-    }
-
-    if (kind === 'group') {
-      return this.#group(from)
-    }
-
-    return kind === 'remove' ? this.#remove(signer, from) : undefined
+  #create(from: Reader): RosterChange {
+    const added = { role: readRole(from), ...readMemberRecord(from) }
+    return { added, proof: from.bytes(SIZES.hash) }
   }
 
   #invite({ number: by }: RosterSlot, from: Reader): RosterChange | undefined {
@@ -425,11 +442,10 @@ export class DocumentRoster {
       role: readRole(from),
       ...readMemberRecord(from),
       invitation: { by, atSeconds: from.u32() },
-      envelope: this.#envelope(from),
+      envelope: this.#readEnvelopeLocation(from),
     }
 
-    const isFull =
-      this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= 2 * INVITATIONS_MAX
+    const isFull = this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= SLOTS_MAX
     return isFull || this.find(added.id) ? undefined : { added }
   }
 
@@ -438,11 +454,11 @@ export class DocumentRoster {
     const added = {
       role: readRole(from),
       ...readMemberRecord(from),
-      envelope: this.#envelope(from),
+      envelope: this.#readEnvelopeLocation(from),
     }
 
     const before = this.find(added.id)
-    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX) {
+    if (before === signer || before?.invitation || this.slots.length >= SLOTS_MAX) {
       return undefined
     }
 
@@ -450,9 +466,11 @@ export class DocumentRoster {
       return undefined
     }
 
-    const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
+    const isDemoted = before !== undefined && isLowerRole(added.role, before.role)
     const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
-    return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [], proof }
+    const ended = before ? [before] : []
+
+    return { added: { ...added, isAdded: true, isDemoted }, ended, proof }
   }
 
   /**
@@ -463,13 +481,13 @@ export class DocumentRoster {
     const added = {
       role: readRole(from),
       ...readMemberRecord(from),
-      envelope: this.#envelope(from),
+      envelope: this.#readEnvelopeLocation(from),
       isGroup: true,
     }
 
     const hasMemberList = this.version > 1 && !this.hasGroups
     const isTaken = this.active.some(({ role }) => role === added.role)
-    const isFull = this.slots.length >= 2 * INVITATIONS_MAX
+    const isFull = this.slots.length >= SLOTS_MAX
 
     return hasMemberList || isTaken || isFull || this.find(added.id) ? undefined : { added }
   }
@@ -477,9 +495,9 @@ export class DocumentRoster {
   /** A member may join again to get a higher role. */
   #join(invitation: RosterSlot, from: Reader): RosterChange | undefined {
     const { role } = invitation
-    const added = { role, ...readMemberRecord(from), envelope: this.#envelope(from) }
+    const added = { role, ...readMemberRecord(from), envelope: this.#readEnvelopeLocation(from) }
     const before = this.find(added.id)
-    if (before && ROLES.indexOf(before.role) >= ROLES.indexOf(role)) {
+    if (before && !isLowerRole(before.role, role)) {
       return undefined
     }
 
@@ -501,13 +519,13 @@ export class DocumentRoster {
     const added = {
       role,
       ...readMemberRecord(from),
-      envelope: this.#envelope(from),
+      envelope: this.#readEnvelopeLocation(from),
       replaces: { slot: number, count },
     }
 
-    const isTooOften =
-      (role !== 'admin' && count > REPLACEMENTS_MAX) || this.slots.length >= 2 * INVITATIONS_MAX
-    if (isTooOften || this.find(added.id)) {
+    const isTooOften = role !== 'admin' && count > REPLACEMENTS_MAX
+    const isFull = this.slots.length >= SLOTS_MAX
+    if (isTooOften || isFull || this.find(added.id)) {
       return undefined
     }
 
@@ -517,20 +535,23 @@ export class DocumentRoster {
   #remove(signer: RosterSlot, from: Reader): RosterChange | undefined {
     const numbers = Array.from({ length: from.u16() }, () => from.u16())
     const ended = this.active.filter(({ number }) => numbers.includes(number))
-    if (ended.includes(signer) || (ended.length === 0 && !this.needsNewKeys)) {
+    const isPointless = ended.length === 0 && !this.needsNewKeys
+    if (ended.includes(signer) || isPointless) {
       return undefined
     }
 
     const retained = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
     const previousKey = from.bytes(PREVIOUS_KEY_BYTES)
+
+    // The new epoch has one envelope for each slot that stays.
     const staying = this.active.filter((slot) => !ended.includes(slot))
-    const location = { ...this.#envelope(from), epoch: this.epoch + 1 }
+    const location = { ...this.#readEnvelopeLocation(from), epoch: this.epoch + 1 }
     const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
 
     return { ended, rotation: { previousKey, envelopes, retained } }
   }
 
-  #envelope(from: Reader): EnvelopeLocation {
+  #readEnvelopeLocation(from: Reader): EnvelopeLocation {
     return { epoch: this.epoch, version: this.version, index: 0, hash: from.bytes(SIZES.hash) }
   }
 }

@@ -12,6 +12,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 
 /** Longer names are shortened in a share. */
 export const SHARE_NAME_LENGTH_MAX = 128
+/** Each of the name's characters takes up to three bytes. */
 export const SHARE_BYTES_MAX = SIZES.kemCiphertext + 3 * SHARE_NAME_LENGTH_MAX + SIZES.tag
 /**
  * Maximum number of shares for one user. All of them are sent at once, and must stay below the 1
@@ -24,7 +25,10 @@ const SHARES_MAX = 400
  * first sender. One sender therefore never fills the inbox. A share that does not fit is refused,
  * and never replaces another.
  */
-export const mayAddShare = (ofSender: number, total: number) => 3 * ofSender < SHARES_MAX - total
+export function mayAddShare(fromSender: number, total: number): boolean {
+  const freePlaces = SHARES_MAX - total
+  return 3 * fromSender < freePlaces
+}
 
 export const SHARE = t.record({
   document: t.base64url(SIZES.hash),

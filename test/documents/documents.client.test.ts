@@ -8,7 +8,7 @@ import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import {
   type DocumentOptions,
   listDocuments,

@@ -82,19 +82,26 @@ export async function memberKeys(
   seed: Uint8Array,
   identity?: Pick<MemberKeys, 'id' | 'key' | 'published'>,
 ): Promise<MemberKeys> {
-  const signer =
-    identity ?? (await identityFromSeed(suite, await deriveDocumentKey(suite, seed, 'signing')))
-  return { ...signer, seed, accessKey: await deriveDocumentKey(suite, seed, 'access') }
+  let signer = identity
+  if (signer === undefined) {
+    const signingSeed = await deriveDocumentKey(suite, seed, 'signing')
+    signer = await identityFromSeed(suite, signingSeed)
+  }
+
+  const accessKey = await deriveDocumentKey(suite, seed, 'access')
+  return { ...signer, seed, accessKey }
 }
 
-const sealingKeys = async (suite: Suite, { seed }: MemberKeys) =>
-  suite.kem.keyPair(await deriveDocumentKey(suite, seed, 'sealing'))
+async function deriveSealingKeys(suite: Suite, { seed }: MemberKeys): Promise<KemKeyPair> {
+  const sealingSeed = await deriveDocumentKey(suite, seed, 'sealing')
+  return suite.kem.keyPair(sealingSeed)
+}
 
 export async function memberRecord(suite: Suite, member: MemberKeys): Promise<MemberRecord> {
   return {
     id: member.id,
     signingKey: member.key.publicKey,
-    sealingKey: (await sealingKeys(suite, member)).publicKey,
+    sealingKey: (await deriveSealingKeys(suite, member)).publicKey,
     accessHash: await suite.hash.sha256(member.accessKey),
   }
 }
@@ -105,10 +112,12 @@ type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
  * `previous` is the hash of the roster entry before the one that holds the envelope, so it
  * identifies the document and the epoch.
  */
-const envelopeContext = ({ id, role }: Recipient, previous: Uint8Array) => ({
-  info: concat([utf8('waypost/1 document keys'), previous, id, Uint8Array.of(ROLES.indexOf(role))]),
-})
+function envelopeContext({ id, role }: Recipient, previous: Uint8Array) {
+  const roleCode = Uint8Array.of(ROLES.indexOf(role))
+  return { info: concat([utf8('waypost/1 document keys'), previous, id, roleCode]) }
+}
 
+/** The keys that one member has for one epoch. */
 export class EpochKeys {
   readonly #suite: Suite
   readonly readKey: Uint8Array
@@ -123,9 +132,10 @@ export class EpochKeys {
    */
   readonly #isWriter: boolean
   readonly #cipher: AeadKey
-  readonly #mac = lazy(async () =>
-    this.#suite.aead.key(await deriveDocumentKey(this.#suite, this.#roleKey, 'live mac')),
-  )
+  readonly #mac = lazy(async () => {
+    const key = await deriveDocumentKey(this.#suite, this.#roleKey, 'live mac')
+    return this.#suite.aead.key(key)
+  })
   readonly #signer = lazy(async () => {
     const seed = await deriveDocumentKey(this.#suite, this.#roleKey, 'live signing')
     // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
@@ -137,9 +147,10 @@ export class EpochKeys {
    * for live edits if it is not.
    */
   static async from(suite: Suite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
-    const cipher = await suite.aead.key(
-      await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'),
-    )
+    const readKey = secret.slice(0, KEY_BYTES)
+    const contentKey = await deriveDocumentKey(suite, readKey, 'content')
+    const cipher = await suite.aead.key(contentKey)
+
     return new EpochKeys(suite, secret, isWriter, cipher)
   }
 
@@ -156,7 +167,8 @@ export class EpochKeys {
     plaintext: Uint8Array,
     nonce = this.#suite.random(SIZES.nonce),
   ): Promise<Uint8Array> {
-    return concat([nonce, await this.#cipher.seal(nonce, utf8(use), plaintext)])
+    const ciphertext = await this.#cipher.seal(nonce, utf8(use), plaintext)
+    return concat([nonce, ciphertext])
   }
 
   /** Resolves to undefined if the ciphertext is forged or was sealed for a different use. */
@@ -165,7 +177,9 @@ export class EpochKeys {
       return undefined
     }
 
-    return this.#cipher.open(sealed.slice(0, SIZES.nonce), utf8(use), sealed.slice(SIZES.nonce))
+    const nonce = sealed.slice(0, SIZES.nonce)
+    const ciphertext = sealed.slice(SIZES.nonce)
+    return this.#cipher.open(nonce, utf8(use), ciphertext)
   }
 
   /**
@@ -178,27 +192,38 @@ export class EpochKeys {
       this.seal('live', update, nonce),
       this.#mac().then((key) => key.seal(nonce, update, NO_BYTES)),
     ])
-    const signature = hasReaders ? await (await this.#signer()).sign(sealed) : NO_BYTES
+
+    let signature: Uint8Array = NO_BYTES
+    if (hasReaders) {
+      const signer = await this.#signer()
+      signature = await signer.sign(sealed)
+    }
 
     return concat([Uint8Array.of(signature.length), signature, sealed, mac])
   }
 
   /** Resolves to undefined unless the live edit was made with this epoch's write key. */
   async openLive(frame: Uint8Array): Promise<Uint8Array | undefined> {
-    const signature = frame.subarray(1, 1 + (frame[0] ?? 0))
-    const [sealed, mac] = [
-      frame.subarray(1 + signature.length, -SIZES.tag),
-      frame.slice(-SIZES.tag),
-    ]
+    const signatureBytes = frame[0] ?? 0
+    const signature = frame.subarray(1, 1 + signatureBytes)
+    const sealed = frame.subarray(1 + signature.length, -SIZES.tag)
+    const mac = frame.slice(-SIZES.tag)
+
     const update = await this.open('live', sealed)
     if (update === undefined) {
       return undefined
     }
 
-    const isAuthentic = this.#isWriter
-      ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
-      : await this.#suite.ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
-    return isAuthentic ? update : undefined
+    if (this.#isWriter) {
+      const macKey = await this.#mac()
+      const opened = await macKey.open(sealed.slice(0, SIZES.nonce), update, mac)
+      return opened === undefined ? undefined : update
+    }
+
+    // A malformed signature or key makes some platforms throw.
+    const { ed25519 } = this.#suite
+    const isSigned = await ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
+    return isSigned ? update : undefined
   }
 
   /**
@@ -208,15 +233,12 @@ export class EpochKeys {
    */
   async envelopeFor(recipient: Recipient, previous: Uint8Array): Promise<Uint8Array> {
     const { role, sealingKey } = recipient
-    const roleKey =
-      role === 'read' && this.#isWriter ? (await this.#signer()).publicKey : this.#roleKey
+    const needsPublicKey = role === 'read' && this.#isWriter
+    const roleKey = needsPublicKey ? (await this.#signer()).publicKey : this.#roleKey
     const secret = concat([this.readKey, roleKey])
-    const envelope = await hpke.seal(
-      this.#suite,
-      sealingKey,
-      secret,
-      envelopeContext(recipient, previous),
-    )
+
+    const context = envelopeContext(recipient, previous)
+    const envelope = await hpke.seal(this.#suite, sealingKey, secret, context)
 
     return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
   }
@@ -235,8 +257,10 @@ export async function openEpochs(
   const epochs: EpochKeys[] = []
   const newest = slot.envelope?.epoch ?? 0
   let secret = await openSecret(suite, roster, slot, member)
+
   for (let epoch = newest; secret !== undefined; epoch--) {
-    const keys = await EpochKeys.from(suite, secret, epoch === newest && slot.role !== 'read')
+    const hasWriteKey = epoch === newest && slot.role !== 'read'
+    const keys = await EpochKeys.from(suite, secret, hasWriteKey)
     epochs[epoch] = keys
     secret = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
   }
@@ -253,9 +277,8 @@ async function openSecret(
 ) {
   const { envelope, sealingKey } = slot
   if (envelope === undefined) {
-    return concat(
-      await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))),
-    )
+    const deriving = ['read', 'write'].map((label) => deriveDocumentKey(suite, member.seed, label))
+    return concat(await Promise.all(deriving))
   }
 
   const sealed = roster.envelopeAt(envelope)
@@ -263,9 +286,13 @@ async function openSecret(
     return undefined
   }
 
-  const own = await sealingKeys(suite, member)
+  // An admin who adds a member directly encrypts for the key that its identity has published.
+  const own = await deriveSealingKeys(suite, member)
   const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
-  return (
-    keys && hpke.open(suite, keys, sealed, envelopeContext(slot, roster.hashAt(envelope.version)))
-  )
+  if (keys === undefined) {
+    return undefined
+  }
+
+  const context = envelopeContext(slot, roster.hashAt(envelope.version))
+  return hpke.open(suite, keys, sealed, context)
 }

@@ -22,10 +22,14 @@ import type { DocumentRoster, EnvelopeLocation, RosterChange } from '../roster.t
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
 const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)
-const proofMessage = (
+
+/** What a new member signs. It names the roster's position and the slot that the member takes. */
+function proofMessage(
   { previous, signer }: Pick<EntryFields, 'previous' | 'signer'>,
   claim: Uint8Array,
-) => new Writer().bytes(previous).u16(signer).bytes(claim).done()
+): Uint8Array {
+  return new Writer().bytes(previous).u16(signer).bytes(claim).done()
+}
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(utf8('waypost/1 document id'), creator, salt)
@@ -65,7 +69,9 @@ export class EntrySignatures {
   ): Promise<LogEntry> {
     const content = entryContent(fields)
     const hash = await this.#suite.hash.sha256(this.#id, content)
-    return { ...fields, content, envelopes, hash, signature: await key.sign(ENTRY_CONTEXT, hash) }
+    const signature = await key.sign(ENTRY_CONTEXT, hash)
+
+    return { ...fields, content, envelopes, hash, signature }
   }
 
   /**
@@ -80,14 +86,16 @@ export class EntrySignatures {
     record: MemberRecord,
     envelope: Uint8Array,
   ): Promise<Uint8Array> {
-    const claim = concat([encodeMemberRecord(record), await this.#suite.hash.sha256(envelope)])
+    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const claim = concat([encodeMemberRecord(record), envelopeHash])
+
     const previous = this.#roster.hashAt(this.#roster.version)
-    return concat([
-      claim,
-      await key.sign(proofContext(kind), proofMessage({ previous, signer }, claim)),
-    ])
+    const proof = await key.sign(proofContext(kind), proofMessage({ previous, signer }, claim))
+
+    return concat([claim, proof])
   }
 
+  /** Returns the position in the log that follows from appending the entry. */
   async advance({ seq, digest }: LogPosition, { hash }: LogEntry): Promise<LogPosition> {
     return { seq: seq + 1, digest: await this.#suite.hash.sha256(digest, hash) }
   }
@@ -99,15 +107,20 @@ export class EntrySignatures {
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
     const covered = new Set<string>()
     const checks = entries.toReversed().map((entry) => {
-      const slot = this.#roster.signerOf(entry)
       const isCovered = covered.has(`${entry.signer} ${toBase64url(entry.hash)}`)
       covered.add(`${entry.signer} ${toBase64url(entry.previous)}`)
-      const isAllowed = this.#roster.allows(entry) && entry.envelopes.length === 0
 
-      return slot && isAllowed && (isCovered || this.#isSignedBy(slot, entry))
+      const slot = this.#roster.signerOf(entry)
+      const isAllowed = this.#roster.allows(entry) && entry.envelopes.length === 0
+      if (slot === undefined || !isAllowed) {
+        return false
+      }
+
+      return isCovered || this.#isSignedBy(slot, entry)
     })
 
-    return (await Promise.all(checks)).every(Boolean)
+    const results = await Promise.all(checks)
+    return results.every(Boolean)
   }
 
   /** Resolves to true if the signature of the run's last entry proves all of its entries. */
@@ -122,6 +135,8 @@ export class EntrySignatures {
       const entry = run[index] as LogEntry
       return entry.signature.length === 0 && isCoveredBy(entry, next)
     })
+
+    // The first entry of a roster brings its own signer.
     const signer =
       first.kind === 'create' ? this.#roster.check(first)?.added : this.#roster.signerOf(first)
 
@@ -157,44 +172,57 @@ export class EntrySignatures {
     entry: LogEntry,
     run: readonly LogEntry[] = [entry],
   ): Promise<RosterChange | undefined> {
-    const { hash, signatures } = this.#suite
     const change = this.#roster.check(entry)
-    if (change === undefined || (entry === run[0] && !(await this.#isSignedRun(run)))) {
+    if (change === undefined) {
       return undefined
     }
 
-    const locations = change.added?.envelope
-      ? [change.added.envelope]
-      : [...(change.rotation?.envelopes.values() ?? [])]
+    if (entry === run[0] && !(await this.#isSignedRun(run))) {
+      return undefined
+    }
+
+    // An entry may come without its envelopes, but not with others than it has signed.
+    const { added, rotation, proof = NO_BYTES } = change
+    const locations = added?.envelope ? [added.envelope] : [...(rotation?.envelopes.values() ?? [])]
     if (entry.envelopes.length > 0 && !(await this.#hasEnvelopes(entry, locations))) {
       return undefined
     }
 
-    const { added, proof = NO_BYTES } = change
-    if (added === undefined) {
-      return change
-    }
-
-    if (!(await isKeyOf(hash, added.id, added.signingKey))) {
+    if (added !== undefined && !(await this.#isGenuineMember(entry, added, proof))) {
       return undefined
     }
 
-    if (entry.kind === 'create') {
-      return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
+    return change
+  }
+
+  /** Checks that the keys in a new slot belong to the id that it names. */
+  async #isGenuineMember(
+    entry: LogEntry,
+    added: MemberRecord,
+    proof: Uint8Array,
+  ): Promise<boolean> {
+    const { hash, signatures } = this.#suite
+    if (!(await isKeyOf(hash, added.id, added.signingKey))) {
+      return false
     }
 
-    if (entry.kind === 'invite' || entry.kind === 'group') {
-      return change
-    }
+    switch (entry.kind) {
+      case 'create':
+        return equalBytes(await documentId(hash, added.id, proof), this.#id)
 
-    if (entry.kind === 'add') {
-      return (await this.#ownsSealingKey(added, proof)) ? change : undefined
-    }
+      case 'invite':
+      case 'group':
+        return true
 
-    const message = proofMessage(entry, entry.body.subarray(0, -proof.length))
-    return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))
-      ? change
-      : undefined
+      case 'add':
+        return this.#ownsSealingKey(added, proof)
+
+      default: {
+        const claim = entry.body.subarray(0, -proof.length)
+        const context = proofContext(entry.kind)
+        return signatures.verify(added.signingKey, context, proofMessage(entry, claim), proof)
+      }
+    }
   }
 
   /**
@@ -211,9 +239,11 @@ export class EntrySignatures {
         !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
     )
 
-    return (
-      isKnown || this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
-    )
+    if (isKnown) {
+      return true
+    }
+
+    return this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
   }
 
   #isSignedBy({ signingKey }: MemberRecord, { hash, signature }: LogEntry): Promise<boolean> {

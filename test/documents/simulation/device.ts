@@ -9,9 +9,9 @@ import { Replica } from '../../../client/documents/replica.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ScheduledEvent, World } from '../../sim/simulator.ts'
-import { orderedLine, type SimulatedEdge } from './edge.ts'
+import { orderedDelay, type SimulatedEdge } from './edge.ts'
 
-export interface Setting {
+export interface Environment {
   readonly world: World
   readonly suite: Suite
   readonly edge: SimulatedEdge
@@ -39,10 +39,10 @@ export class SimulatedDevice {
   /** The markers of the edits that a tab has reported as saved. */
   readonly saved = { device: new Set<string>(), edge: new Set<string>() }
   isFull = false
-  readonly #setting: Setting
+  readonly #environment: Environment
 
-  constructor(setting: Setting, name: string, access: DocumentAccess) {
-    this.#setting = setting
+  constructor(environment: Environment, name: string, access: DocumentAccess) {
+    this.#environment = environment
     this.name = name
     this.access = access
   }
@@ -52,7 +52,7 @@ export class SimulatedDevice {
   }
 
   async openTab(): Promise<SimulatedTab> {
-    const { world, suite, random, edge } = this.#setting
+    const { world, suite, random, edge } = this.#environment
     const tab = new SimulatedTab()
     const ports = {
       suite,
@@ -89,7 +89,7 @@ export class SimulatedDevice {
     tab.replica.log.connect()
 
     for (const other of this.tabs) {
-      link(this.#setting, [tab, other], true)
+      link(this.#environment, [tab, other], true)
     }
 
     this.tabs.add(tab)
@@ -109,11 +109,11 @@ export class SimulatedDevice {
   }
 
   protected connect(_tab: SimulatedTab, listener: SocketListener): LogSocket {
-    return this.#setting.edge.connect(this.name, listener)
+    return this.#environment.edge.connect(this.name, listener)
   }
 
   #setAlarm(tab: SimulatedTab, atMs: number, ring: () => void): ScheduledEvent {
-    const event = this.#setting.world.at(atMs, () => {
+    const event = this.#environment.world.at(atMs, () => {
       tab.alarms.delete(event)
       if (tab.isAlive) {
         ring()
@@ -153,7 +153,7 @@ export class SimulatedDevice {
   }
 
   #storage(tab: SimulatedTab): Storage {
-    const { world, random } = this.#setting
+    const { world, random } = this.#environment
     const numberIn = (key: string) => Number(key.split('/')[2])
     return {
       get: async (key) => this.values.get(key),
@@ -187,20 +187,20 @@ export class SimulatedDevice {
 
 /** Links two tabs. Returns a function that breaks the link. */
 export function link(
-  { world, random }: Setting,
+  { world, random }: Environment,
   tabs: [SimulatedTab, SimulatedTab],
   isOneDevice = false,
 ): () => void {
   let isOpen = true
   const peers = tabs.map((tab, side): SyncPeer => {
-    const line = orderedLine(world, random)
+    const delay = orderedDelay(world, random)
     return {
       name: isOneDevice ? '' : String(tab.replica.doc.clientID),
       id: tab.replica.membership.self.id,
       denied: () => 0,
       contact: () => ({ id: tab.replica.doc.guid }),
       send: (message) =>
-        line(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),
+        delay(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),
     }
   })
 

@@ -11,7 +11,7 @@ import type { DocumentRole } from '../../../protocol/documents/entry.ts'
 import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { Random } from '../../sim/random.ts'
 import { World } from '../../sim/simulator.ts'
-import { type Setting, SimulatedDevice } from './device.ts'
+import { type Environment, SimulatedDevice } from './device.ts'
 import { SimulatedEdge } from './edge.ts'
 
 const SETTLE_MS = 300_000
@@ -25,7 +25,7 @@ async function flushPromises(): Promise<void> {
   await new Promise((resolve) => process.nextTick(resolve))
 }
 
-export class SimulatedDocument implements Setting {
+export class SimulatedDocument implements Environment {
   readonly world: World
   readonly random: Random
   readonly suite: Suite

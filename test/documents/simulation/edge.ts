@@ -35,7 +35,7 @@ export class MemoryRows implements Rows {
 }
 
 /** Returns a function that runs tasks after a random delay, and in order. */
-export function orderedLine(world: World, random: Random): (run: () => void) => void {
+export function orderedDelay(world: World, random: Random): (run: () => void) => void {
   let lastAtMs = 0
   return (run) => {
     lastAtMs = Math.max(lastAtMs, world.nowMs + 5 + random.exponential(60))
@@ -135,8 +135,8 @@ export class SimulatedEdge {
   /** Frames in flight are lost when the socket is cut. */
   #open(device: string, received: SocketListener['received'], lost: () => void) {
     const [up, down] = [
-      orderedLine(this.#world, this.#random),
-      orderedLine(this.#world, this.#random),
+      orderedDelay(this.#world, this.#random),
+      orderedDelay(this.#world, this.#random),
     ]
     const cut = () => {
       if (!this.#cuts.delete(cut)) {
@@ -158,7 +158,7 @@ export class SimulatedEdge {
       record: { id: this.#id, address: ++this.#addresses },
       sender: () => ({ id: device }),
       denied: () => this.deniedTo(device),
-      send: (frame) => down(() => deliver(this.#tell(frame), received)),
+      send: (frame) => down(() => deliver(this.#maybeCorrupt(frame), received)),
       save: () => {},
       close: cut,
     }
@@ -175,7 +175,7 @@ export class SimulatedEdge {
     return { cut, send: (frame: Uint8Array) => up(() => deliver(frame, serve)) }
   }
 
-  #tell(frame: Uint8Array): Uint8Array | undefined {
+  #maybeCorrupt(frame: Uint8Array): Uint8Array | undefined {
     if (this.lies === 0) {
       return frame
     }

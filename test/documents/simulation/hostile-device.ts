@@ -2,12 +2,12 @@
 // appends garbage or an edit that breaks Yjs.
 
 import * as Y from 'yjs'
-import { LogConnection } from '../../../client/documents/log-content.ts'
+import { LogConnection } from '../../../client/documents/log-connection.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import { blobBody, type LogEntry } from '../../../protocol/documents/entry.ts'
-import { type Setting, SimulatedDevice, type SimulatedTab } from './device.ts'
+import { type Environment, SimulatedDevice, type SimulatedTab } from './device.ts'
 
 /** This marker must never appear in an honest member's document. */
 export const FORBIDDEN = 'forbidden'
@@ -34,10 +34,10 @@ export function harmfulUpdate(): Uint8Array {
 export class HostileDevice extends SimulatedDevice {
   /** An entry that this device signed while it was a member, but never sent. */
   backdated: LogEntry | undefined
-  readonly #setting: Setting
+  readonly #setting: Environment
   #connection: LogConnection | undefined
 
-  constructor(setting: Setting, name: string, access: DocumentAccess) {
+  constructor(setting: Environment, name: string, access: DocumentAccess) {
     super(setting, name, access)
     this.#setting = setting
   }

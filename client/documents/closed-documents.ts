@@ -1,0 +1,196 @@
+// Runs the rounds of the background sync. A round uploads the unsent edits of closed documents, and
+// keeps this device's copies up to date. protocol/documents/background-sync.ts chooses the documents.
+
+import * as Y from 'yjs'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import {
+  type ClosedDocument,
+  planRound,
+  type RoundOutcome,
+} from '../../protocol/documents/background-sync.ts'
+import { type Storage, wallClockMs } from '../core/index.ts'
+import { type CatalogueContents, type CatalogueItem, readCatalogue, runSync } from './catalogue.ts'
+import { FOLDERS } from './device-log.ts'
+import { sharedAccess, urlAccess } from './document-access.ts'
+import { parseId } from './document-url.ts'
+import type { DocumentAccess } from './membership.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { roomAccess } from './room-document.ts'
+import type { SyncedDocument } from './synced-document.ts'
+
+const SYNC_TIMEOUT_MS = 60_000
+/** How long a round waits for that of another tab, which the browser may have frozen. */
+const LOCK_WAIT_MS = 60_000
+
+/**
+ * Runs one round of the background sync. A lock prevents other tabs from doing so at the same time.
+ * Rejects if the edge refuses this client.
+ */
+export function syncClosedDocuments(
+  documents: OpenDocuments,
+  { isRefresh } = { isRefresh: true },
+): Promise<RoundOutcome> {
+  return withRoundLock(documents.host.storage, async () => {
+    const { items, sync } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    if (sync?.error?.code === 'not-allowed') {
+      throw sync.error
+    }
+
+    const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
+    if (!hasEdgeAnswered) {
+      return 'failed'
+    }
+
+    const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
+    const unsent = await findUnsent(documents)
+    const { ids, hasBacklog } = planRound(await describeClosed(documents, items, unsent), {
+      dateMs: wallClockMs(),
+      isRefresh,
+      savesData: connection?.saveData === true,
+    })
+
+    let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
+    for (const id of ids) {
+      documents.host.signal.throwIfAborted()
+
+      if (documents.isOpen(id) && !unsent.has(id)) {
+        continue
+      }
+
+      const result = await syncDocument(documents, id, items.get(id)).catch(
+        documents.host.report.failure('syncing in the background'),
+      )
+      if (result !== 'done') {
+        outcome = 'failed'
+      }
+
+      // Further downloads could not be kept either. Documents with unsent edits come first.
+      if (result === 'storage-failed' && !unsent.has(id)) {
+        break
+      }
+    }
+
+    return outcome
+  })
+}
+
+/** The lock only avoids duplicate work, so it is safe to take it from a tab that has stopped. */
+async function withRoundLock(
+  storage: Storage,
+  round: () => Promise<RoundOutcome>,
+): Promise<RoundOutcome> {
+  const waiting = new AbortController()
+  const timer = setTimeout(() => waiting.abort(), LOCK_WAIT_MS)
+  const unlock = await storage
+    .lock('sync', { signal: waiting.signal })
+    .catch((error) => {
+      if (!waiting.signal.aborted) {
+        throw error
+      }
+
+      return storage.lock('sync', { steal: true })
+    })
+    .finally(() => clearTimeout(timer))
+
+  return round().finally(unlock)
+}
+
+/**
+ * Resolves to the ids of the documents with stored edits that this client is not sending. Even an
+ * open document can have some, if another tab made them while this one was frozen.
+ */
+async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
+  const pending = await documents.host.storage.list(FOLDERS.pending)
+  const unattended = pending.filter(([key]) => !documents.isSending(key))
+  return new Set(unattended.map(([key]) => key.split('/')[1]))
+}
+
+async function describeClosed(
+  documents: OpenDocuments,
+  items: CatalogueContents['items'],
+  unsent: ReadonlySet<string | undefined>,
+): Promise<ClosedDocument[]> {
+  const { storage } = documents.host
+  const checked = new Map(await storage.list(FOLDERS.checked))
+
+  return [...items]
+    .filter(([id, { isUnopened }]) => !isUnopened && (unsent.has(id) || !documents.isOpen(id)))
+    .map(([id, { openedAtMs, days, isDeleted }]) => {
+      const date = checked.get(FOLDERS.checked + id)
+      return {
+        id,
+        openedAtMs,
+        days,
+        checkedAtMs: date && (decodeCbor(date)[0] as number),
+        hasUnsentEdits: unsent.has(id),
+        isReportedDeleted: isDeleted === true,
+      }
+    })
+}
+
+/** Resolves to undefined if this device has no key, and the user may no longer get one. */
+async function listedAccess(
+  documents: OpenDocuments,
+  name: string,
+  { seed, room }: Partial<CatalogueItem> = {},
+): Promise<DocumentAccess | undefined> {
+  const { host } = documents
+  const id = parseId(name)
+
+  if (room === undefined) {
+    return seed ? sharedAccess(host, seed) : urlAccess(host, { id })
+  }
+
+  return roomAccess(documents, { name: room }, { id, seed }).catch((error) => {
+    if (error.code !== 'not-allowed') {
+      throw error
+    }
+
+    return undefined
+  })
+}
+
+/** Unless the result is `done`, the document is worth another attempt soon. */
+async function syncDocument(
+  documents: OpenDocuments,
+  name: string,
+  item?: CatalogueItem,
+): Promise<'done' | 'failed' | 'storage-failed'> {
+  const access = await listedAccess(documents, name, item)
+  if (access === undefined) {
+    const date = encodeCbor([wallClockMs()], 'date')
+    await documents.host.storage.commit(new Map([[FOLDERS.checked + name, date]]))
+    return 'done'
+  }
+
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
+  const inspect = async (document?: SyncedDocument) => ({
+    isSaved: document?.synced && document.saved === 'edge',
+    problem: replica.log.confirmedProblem,
+  })
+
+  const limits = { timeoutMs: SYNC_TIMEOUT_MS, finishesDownload: true }
+  const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
+
+  if (replica.device.hasFailed) {
+    return 'storage-failed'
+  }
+
+  if (isSaved) {
+    return 'done'
+  }
+
+  if (problem === undefined || problem === 'quota' || replica.log.refusal?.isPermanent === false) {
+    return 'failed'
+  }
+
+  if (problem === 'deleted') {
+    await documents.erased
+    return 'done'
+  }
+
+  // A lasting refusal counts as an answer, or such documents would take up every round.
+  replica.device.saveCheckedDate(wallClockMs())
+  await replica.device.commit()
+  return replica.device.hasFailed ? 'storage-failed' : 'done'
+}

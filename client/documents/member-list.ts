@@ -1,0 +1,277 @@
+// Implements `document.members`: it names the user behind each member, and turns the application's
+// calls into changes of the roster.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { ROLES } from '../../protocol/documents/entry.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
+import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '../core/index.ts'
+import { getExtensions } from '../core/internals.ts'
+import type { DocumentMembers, Member, Role } from './api.ts'
+import { formatUrl, parseId, parseUrl } from './document-url.ts'
+import type { RosterTask } from './log-sync.ts'
+import type { PublishedIdentity } from './membership.ts'
+import type { Replica } from './replica.ts'
+import type { SyncedDocument } from './synced-document.ts'
+
+const INVITATION_SEED_BYTES = 32
+
+/** Looks up users, and tells them about this document (sharing.ts). */
+export interface Sharing {
+  userIdOf(id: PeerId): Promise<string | undefined>
+  find(userId: string): Promise<UserRecord>
+  /** Resolves to every key that the user has or had, whether or not it is trusted. */
+  keysOf(userId: string): Promise<string[]>
+  /** Throws if the key belongs to a user whose new key awaits approval. */
+  checkKey(id: PeerId): void
+  /**
+   * Calls `addMember` with the user's published keys, and then puts the document into the user's
+   * list if it resolves to true.
+   */
+  share(
+    user: UserRecord,
+    addMember: (identity: PublishedIdentity) => Promise<boolean>,
+  ): Promise<void>
+  withdraw(id: PeerId): Promise<void>
+}
+
+type Person = Parameters<DocumentMembers['add']>[0]
+
+export class MemberList implements DocumentMembers {
+  /** Resolves to the name that invite URLs carry. */
+  findName = async () => ''
+  /** The members' user ids after the last lookup, for detecting a change. */
+  userIdsSnapshot = ''
+  readonly #host: FeatureHost
+  readonly #replica: Replica
+  readonly #document: SyncedDocument
+  #sharing: (() => Promise<Sharing>) | undefined
+  /** The members about whom we have asked the directory since the document was opened. */
+  readonly #lookedUp = new Set<string>()
+  /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
+  readonly #lookups = new SerialQueue()
+
+  constructor(host: FeatureHost, replica: Replica, document: SyncedDocument) {
+    this.#host = host
+    this.#replica = replica
+    this.#document = document
+  }
+
+  /**
+   * Enables the calls that need the user directory. A document that only syncs in the background
+   * does without them.
+   */
+  enableSharing(load: () => Promise<Sharing>): void {
+    this.#sharing = load
+    this.identifyMembers()
+  }
+
+  add(who: Person, role: Role, options?: CallOptions): Promise<void> {
+    return this.#document.within('add', (limits) => this.#add(who, role, limits), options)
+  }
+
+  remove(who: Person, options?: CallOptions): Promise<void> {
+    return this.#document.within('remove', (limits) => this.#remove(who, limits), options)
+  }
+
+  list(): Member[] {
+    const { roster, hasPassword, room } = this.#replica.membership
+
+    // A removed member cannot read the entry that removed it, so its list is out of date.
+    if (hasPassword || room !== undefined || this.#document.hasLostAccess) {
+      return []
+    }
+
+    return roster.members.map((slot) => {
+      const id = peerIdText(slot.id)
+      return { id, userId: getExtensions(this.#host).userOfKey?.(id), role: slot.role }
+    })
+  }
+
+  /** The directory, if this client's edge can have one. */
+  get #directory(): Promise<Sharing> | undefined {
+    const hasUsers = this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
+    return hasUsers ? this.#sharing?.() : undefined
+  }
+
+  /** A lookup that fails is repeated when the document reconnects or its members change. */
+  identifyMembers(): void {
+    const identify = async () => {
+      for (const { id, userId } of this.list()) {
+        const isKnown = userId !== undefined && this.#lookedUp.has(id)
+        if (isKnown || this.#document.isClosing) {
+          continue
+        }
+
+        const directory = await this.#directory
+        if (directory === undefined) {
+          continue
+        }
+
+        const found = await directory.userIdOf(id as PeerId)
+        this.#lookedUp.add(id)
+
+        if (found !== userId) {
+          this.userIdsSnapshot = JSON.stringify(this.list().map((member) => member.userId))
+          this.#document.report()
+        }
+      }
+    }
+
+    this.#lookups.run(identify).catch(this.#host.report.failure('looking up members'))
+  }
+
+  async #find(who: Person): Promise<UserRecord | undefined> {
+    if (typeof who !== 'string') {
+      const sharing = await this.#sharing?.()
+      return sharing?.find(who.userId)
+    }
+
+    const directory = await this.#directory
+    const userId = await directory?.userIdOf(who as PeerId)
+    directory?.checkKey(who as PeerId)
+
+    return userId === undefined ? undefined : directory?.find(userId)
+  }
+
+  async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
+    this.requireMemberList('add')
+    checkChoice('add: role', role, ROLES)
+
+    const isValid = typeof who === 'string' ? isPeerId(who) : typeof who?.userId === 'string'
+    if (!isValid) {
+      throw new TypeError('add: expected { userId } or a peer id')
+    }
+
+    const { membership } = this.#replica
+    const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
+      const build = () =>
+        membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
+      await this.#change('add', build, limits)
+
+      // A member that has moved to another key needs no share.
+      return membership.roster.find(identity.id) !== undefined
+    }
+
+    const user = await this.#find(who)
+    if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
+      const sharing = await this.#sharing?.()
+      return sharing?.share(user, (identity) => add(identity, user.previousIds))
+    }
+
+    // Without a user, we have only the keys in the roster, so we can only change a member's role.
+    const [member] = membership.roster.follow(parsePeerId(who as string))
+    if (member !== undefined) {
+      await add(member, [who as string])
+      return
+    }
+
+    throw new WaypostError('not-found', 'add: this peer is neither a member nor a logged-in user', {
+      reason: 'user-unknown',
+      hint: 'Send it a URL from `members.invite()`.',
+    })
+  }
+
+  async invite(role: Role, options?: CallOptions): Promise<string> {
+    this.requireMemberList('invite')
+    checkChoice('invite: role', role, ROLES)
+
+    const { suite } = this.#host
+    const seed = suite.random(INVITATION_SEED_BYTES)
+    const guest = await memberKeys(suite, seed)
+    const name = await this.findName()
+
+    const build = () => this.#replica.membership.invite(guest, role, wallClockMs())
+    await this.#change('invite', build, options)
+
+    return formatUrl({ id: parseId(this.#document.id), seed, name })
+  }
+
+  async #remove(who: Person, limits: CallOptions): Promise<void> {
+    this.requireMemberList('remove')
+    const { membership } = this.#replica
+    const { suite, self } = this.#host
+
+    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
+    const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
+    const userId = typeof who === 'string' ? undefined : who?.userId
+    if (seed === undefined && peer === undefined && typeof userId !== 'string') {
+      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
+    }
+
+    // A user may still be a member under identities that it has replaced, and those may have been
+    // stolen.
+    let peers: string[] = peer === undefined ? [] : [peer]
+    if (userId !== undefined) {
+      const sharing = await this.#sharing?.()
+      peers = (await sharing?.keysOf(userId)) ?? []
+    }
+
+    if (peers.includes(self.id)) {
+      return this.#change('remove', () => membership.leave(), limits)
+    }
+
+    const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
+    let removed: RosterSlot | undefined
+
+    // This runs again after every change of the roster, until none of the member's slots is left.
+    const build = async () => {
+      const [slot] = ids.flatMap((id) => membership.roster.follow(id))
+      removed = slot ?? removed
+
+      const isUsedInvitation =
+        removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
+      if (removed && !isUsedInvitation) {
+        return slot && membership.remove(slot.id, wallClockMs())
+      }
+
+      throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
+        hint: 'See `members.list()`.',
+      })
+    }
+
+    await this.#change('remove', build, limits)
+
+    if (removed) {
+      await this.withdrawShare(removed)
+    }
+  }
+
+  /**
+   * Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss
+   * it.
+   */
+  async withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
+    if (!isAdded) {
+      return
+    }
+
+    await this.#directory
+      ?.then((sharing) => sharing.withdraw(peerIdText(id)))
+      .catch(this.#host.report.failure('withdrawing a share'))
+  }
+
+  requireMemberList(what: string): void {
+    const { room, hasPassword } = this.#replica.membership
+    if (room !== undefined) {
+      const problem = `${what}: a room's document has no admins or member list`
+      throw new WaypostError('not-allowed', problem, {
+        hint: 'It belongs to everyone who may enter the room.',
+      })
+    }
+
+    if (hasPassword) {
+      const problem = `${what}: a password-protected document has no members`
+      throw new WaypostError('not-allowed', problem, { hint: 'Open it without a password.' })
+    }
+  }
+
+  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
+    this.requireMemberList(what)
+    return this.#document.changeRoster(what, build, options)
+  }
+}
