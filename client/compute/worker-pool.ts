@@ -1,28 +1,19 @@
-// Runs our own tasks and those of other peers in Web Workers or Node worker threads, serving the
-// peers round-robin.
+// Runs our own tasks and those of other peers in Web Workers or Node worker threads.
+// protocol/compute/worker-scheduler.ts decides which worker runs which task.
 
-import type { Frame } from '../../protocol/compute/frames.ts'
-import { DATA_BYTES_MAX, HEARTBEAT_MS } from '../../protocol/compute/limits.ts'
+import {
+  type SchedulerEffect,
+  type SchedulerInput,
+  type Task,
+  type TaskOutcome,
+  WorkerScheduler,
+} from '../../protocol/compute/worker-scheduler.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
+import { MachineRunner } from '../core/index.ts'
 import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'
 
-/**
- * Maximum number and total size of the tasks that one peer may have queued here. Further tasks are
- * declined.
- */
-const QUEUED_TASKS_MAX = 1_024
-const QUEUED_BYTES_MAX = 2 * DATA_BYTES_MAX
-/**
- * How long a peer's task may occupy a worker. After that, the worker is replaced and the task is
- * declined.
- */
-const PEER_TASK_MS_MAX = 300_000
-/** How long a worker has to load its script and call `serve` before its task is declined. */
-const WORKER_START_MS = 20_000
-
-type Task = Frame<'task'> & { readonly from: string }
+const ERROR_LENGTH_MAX = 1_000
 
 /**
  * The messages that `serve` posts. The `waypost` field distinguishes them from the application's
@@ -35,213 +26,112 @@ type WorkerMessage =
 
 interface Thread {
   readonly worker: Worker | NodeWorker
-  /** Undefined until the worker has called `serve`. */
-  names?: readonly string[]
-  task?: Task | undefined
-  timer?: ReturnType<typeof setTimeout>
+  /** Stack traces are not sent to peers, because they reveal this page's file paths. */
+  isRunningOurTask: boolean
 }
 
 export class WorkerPool {
   readonly #peers: Peers
-  readonly #startWorker: () => Worker | NodeWorker
-  readonly #size: number
-  readonly #threads = new Set<Thread>()
-  /** Each peer's queued tasks, in round-robin order. Empty queues are removed. */
-  readonly #queues = new Map<string, Task[]>()
-  #heartbeat: Alarm | undefined
+  readonly #createWorker: () => Worker | NodeWorker
+  readonly #runner: MachineRunner<SchedulerInput, SchedulerEffect>
+  /** Keyed by the scheduler's numbers for them. */
+  readonly #threads = new Map<number, Thread>()
 
-  constructor(peers: Peers, startWorker: () => Worker | NodeWorker, size: number) {
+  constructor(peers: Peers, createWorker: () => Worker | NodeWorker, workersMax: number) {
     this.#peers = peers
-    this.#startWorker = startWorker
-    this.#size = size
+    this.#createWorker = createWorker
+
+    const scheduler = new WorkerScheduler({ self: peers.self, workersMax })
+    this.#runner = new MachineRunner(scheduler, (effect) => this.#perform(effect))
+
     peers.onFrame((from, frame) => {
       if (frame.kind === 'task') {
-        this.#enqueue({ ...frame, from })
-      }
-
-      if (frame.kind === 'drop') {
-        this.#drop((task) => task.from === from && task.job === frame.job)
+        this.#runner.dispatch({ kind: 'task', task: { ...frame, from } })
+      } else if (frame.kind === 'drop') {
+        this.#runner.dispatch({ kind: 'drop', from, job: frame.job })
       }
     })
 
-    peers.onChange((peer, isPresent) => isPresent || this.#drop(({ from }) => from === peer))
-    peers.closed.addEventListener('abort', () => {
-      this.#heartbeat?.cancel()
-      for (const thread of this.#threads) {
-        this.#terminate(thread)
+    peers.onChange((from, isPresent) => {
+      if (!isPresent) {
+        this.#runner.dispatch({ kind: 'drop', from })
       }
     })
+
+    peers.closed.addEventListener('abort', () => this.#runner.dispatch({ kind: 'close' }))
   }
 
-  #enqueue(task: Task): void {
-    const queue = [...(this.#queues.get(task.from) ?? []), task]
-    const bytes = queue.reduce((sum, { data }) => sum + data.length, 0)
-    if (
-      task.from !== this.#peers.self &&
-      (queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX)
-    ) {
-      return this.#answer(task, 'declined', 'too many of our tasks are already queued at a peer')
-    }
+  #perform(effect: SchedulerEffect): void {
+    switch (effect.kind) {
+      case 'start':
+        return this.#start(effect.worker)
 
-    this.#queues.set(task.from, queue)
-    this.#heartbeat ??= setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
-    this.#next()
-  }
+      case 'run':
+        return this.#run(effect.worker, effect.task)
 
-  /** Cancels the matching tasks. A running task can only be stopped by terminating its worker. */
-  #drop(isDropped: (task: Task) => boolean): void {
-    for (const [peer, queue] of this.#queues) {
-      const remaining = queue.filter((task) => !isDropped(task))
-      if (remaining.length === 0) {
-        this.#queues.delete(peer)
-      } else {
-        this.#queues.set(peer, remaining)
-      }
-    }
-
-    for (const thread of this.#threads) {
-      if (thread.task && isDropped(thread.task)) {
-        this.#terminate(thread)
-      }
-    }
-
-    this.#next()
-  }
-
-  #beat(): void {
-    const running = [...this.#threads].flatMap(({ task }) => task?.from ?? [])
-    const owners = new Set([...this.#queues.keys(), ...running])
-    for (const owner of owners) {
-      this.#peers.send(owner, { kind: 'heartbeat' })
-    }
-
-    this.#heartbeat =
-      owners.size === 0 ? undefined : setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
-  }
-
-  /** Assigns waiting tasks to idle workers, and starts workers up to the limit. */
-  #next(): void {
-    for (const [peer, queue] of this.#queues) {
-      const idle = [...this.#threads].find(({ task }) => task === undefined)
-      if (idle === undefined && this.#threads.size >= this.#size) {
+      case 'terminate':
+        this.#threads.get(effect.worker)?.worker.terminate()
+        this.#threads.delete(effect.worker)
         return
-      }
 
-      const task = queue.shift() as Task
-      this.#queues.delete(peer)
+      case 'answer':
+        return this.#answer(effect.task, effect.outcome)
 
-      if (queue.length > 0) {
-        this.#queues.set(peer, queue)
-      }
-
-      try {
-        const thread = idle ?? this.#start()
-        thread.task = task
-        this.#run(thread)
-      } catch (error) {
-        this.#answer(task, 'declined', `the worker did not start: ${error}`)
-      }
+      case 'heartbeat':
+        return this.#peers.send(effect.to, { kind: 'heartbeat' })
     }
   }
 
-  #start(): Thread {
-    const worker = this.#startWorker()
-    const thread: Thread = { worker }
-    const onFailure = (cause: string) => {
-      // A worker thread also reports its exit after we have terminated it.
-      if (this.#threads.has(thread)) {
-        this.#fail(thread, thread.names ? 'threw' : 'declined', `the worker failed: ${cause}`)
-      }
-    }
+  #start(id: number): void {
+    const crashed = (message: string) =>
+      this.#runner.dispatch({ kind: 'crashed', worker: id, message })
 
-    listen(worker, onFailure, (message) => {
-      if (message?.waypost === undefined || !this.#threads.has(thread)) {
-        return
-      }
-
-      if (message.waypost === 'done') {
-        this.#finish(thread, 'done', message.data)
-      } else if (message.waypost === 'threw') {
-        // Stack traces are not sent to peers, because they reveal this page's file paths.
-        const stack = thread.task?.from === this.#peers.self ? (message.stack ?? '') : ''
-        const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
-        this.#finish(thread, 'threw', text.trim())
-      } else if (thread.names === undefined) {
-        thread.names = message.names
-        this.#run(thread)
-      }
-
-      this.#next()
-    })
-
-    thread.timer = setTimeout(
-      () => this.#fail(thread, 'declined', 'the worker did not call serve()'),
-      WORKER_START_MS,
-    )
-    this.#threads.add(thread)
-
-    return thread
-  }
-
-  #run(thread: Thread): void {
-    const { worker, names, task } = thread
-    if (names === undefined || task === undefined) {
-      return
-    }
-
-    clearTimeout(thread.timer)
-
-    if (!names.includes(task.name)) {
-      return this.#finish(
-        thread,
-        'declined',
-        `the worker serves only ${names.map((name) => `'${name}'`).join(', ')}`,
+    try {
+      const worker = this.#createWorker()
+      listen(
+        worker,
+        (cause) => crashed(`the worker failed: ${cause}`),
+        (message) => this.#receive(id, message),
       )
+      this.#threads.set(id, { worker, isRunningOurTask: false })
+    } catch (error) {
+      crashed(`the worker did not start: ${error}`)
     }
+  }
 
-    worker.postMessage({ waypost: 'task', name: task.name, data: task.data })
+  #run(id: number, { from, name, data }: Task): void {
+    const thread = this.#threads.get(id) as Thread
+    thread.isRunningOurTask = from === this.#peers.self
+    thread.worker.postMessage({ waypost: 'task', name, data })
+  }
 
-    if (task.from === this.#peers.self) {
-      return
+  #receive(id: number, message: WorkerMessage | undefined): void {
+    const finished = (outcome: TaskOutcome) =>
+      this.#runner.dispatch({ kind: 'finished', worker: id, outcome })
+
+    switch (message?.waypost) {
+      case 'serving':
+        return this.#runner.dispatch({ kind: 'serving', worker: id, names: message.names })
+
+      case 'done':
+        return finished({ status: 'done', result: message.data })
+
+      case 'threw': {
+        const stack = this.#threads.get(id)?.isRunningOurTask ? (message.stack ?? '') : ''
+        const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
+        return finished({ status: 'threw', result: text.trim() })
+      }
     }
-
-    const problem = `a peer stopped the task after ${PEER_TASK_MS_MAX / 1_000} s`
-    thread.timer = setTimeout(() => this.#fail(thread, 'declined', problem), PEER_TASK_MS_MAX)
   }
 
-  #fail(thread: Thread, status: 'threw' | 'declined', message: string): void {
-    this.#terminate(thread)
-    this.#finish(thread, status, message)
-    this.#next()
-  }
-
-  #finish(thread: Thread, status: Frame<'result'>['status'], result: Uint8Array | string): void {
-    clearTimeout(thread.timer)
-
-    if (thread.task !== undefined) {
-      this.#answer(thread.task, status, result)
-    }
-
-    thread.task = undefined
-  }
-
-  #terminate(thread: Thread): void {
-    clearTimeout(thread.timer)
-    thread.worker.terminate()
-    this.#threads.delete(thread)
-  }
-
-  #answer(
-    { from, job, index }: Task,
-    status: Frame<'result'>['status'],
-    result: Uint8Array | string,
-  ): void {
-    const data =
-      typeof result === 'string'
-        ? encodeCbor([result.slice(0, 1_000).toWellFormed()], 'message')
-        : result
+  #answer({ from, job, index }: Task, { status, result }: TaskOutcome): void {
+    const data = typeof result === 'string' ? encodeError(result) : result
     this.#peers.send(from, { kind: 'result', job, index, status, data })
   }
+}
+
+function encodeError(message: string): Uint8Array {
+  return encodeCbor([message.slice(0, ERROR_LENGTH_MAX).toWellFormed()], 'message')
 }
 
 /** Subscribes to the events of either kind of worker. */

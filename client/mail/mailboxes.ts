@@ -2,8 +2,7 @@
 // configured, and keeps all of them open. An envelope is usually stored at only one edge. If two
 // edges store it, the client reads it once and deletes both copies.
 //
-// A socket reconnects by itself until the edge refuses it. The application has no handle with which
-// to open a mailbox again, so this class then keeps trying with new sockets, at a slower pace.
+// protocol/mail/reopening.ts decides when a mailbox that its edge has refused is opened again.
 
 import {
   type DeviceCredentials,
@@ -16,16 +15,21 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { DAY_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
-import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import {
+  type ReopeningEffect,
+  type ReopeningInput,
+  ReopeningMachine,
+} from '../../protocol/mail/reopening.ts'
 import {
   type Alarm,
   type EdgeAccess,
   type FeatureHost,
   type FeatureSocket,
+  MachineRunner,
   nowMs,
   setAlarm,
 } from '../core/index.ts'
@@ -41,16 +45,6 @@ import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
-
-/** The delay before a refused mailbox is opened again. It doubles up to the maximum. */
-const REOPEN_BASE_MS = 2_000
-const REOPEN_MAX_MS = 15 * MINUTE_MS
-
-/** Minimum time before we ask `token()` or the edge again whether a refusal still stands. */
-const REFUSAL_STANDS_MS = MINUTE_MS
-
-/** After these refusals the client closes, so there is nothing to retry. */
-const FINAL_ENDS: readonly SocketEnd[] = ['device-removed', 'identity-replaced', 'identity-foreign']
 
 /** For each edge, this folder stores the time of the last replacement that we have reported. */
 const ANNOUNCED = 'announced/'
@@ -106,13 +100,6 @@ interface Mailbox {
    * it.
    */
   isOpen: boolean
-  /** Why the last socket was refused. It is cleared once a socket is accepted. */
-  refusal?: SocketEnd | undefined
-  /** Set while a refused mailbox waits for its next attempt. */
-  reopening?: Alarm | undefined
-  /** The number of recent refusals, which determines the backoff. */
-  refusals: number
-  refusedAtMs: number
 }
 
 export class Mailboxes {
@@ -122,8 +109,12 @@ export class Mailboxes {
   readonly #mailState: MailState
   readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
+  readonly #refusals = new ReopeningMachine<Mailbox>()
+  readonly #reopening = new MachineRunner<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>(
+    this.#refusals,
+    (effect) => this.#perform(effect),
+  )
   #nextRefresh: Alarm | undefined
-  #refusalStandsUntilMs = 0
   #isStarted = false
   #isClosed = false
 
@@ -141,12 +132,12 @@ export class Mailboxes {
 
   /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
-    const { isOpen, refusal } = this.#current
-    if (refusal !== undefined) {
+    const mailbox = this.#current
+    if (this.#refusals.isRefused(mailbox)) {
       return 'failed'
     }
 
-    return isOpen ? 'open' : 'connecting'
+    return mailbox.isOpen ? 'open' : 'connecting'
   }
 
   get problem(): unknown {
@@ -154,7 +145,7 @@ export class Mailboxes {
   }
 
   get servers(): MailServers {
-    return serversOf(getEdges(this.#host), (edge) => this.#at(edge).api)
+    return serversOf(getEdges(this.#host), (edge) => this.#findOrOpen(edge).api)
   }
 
   start(): void {
@@ -180,7 +171,7 @@ export class Mailboxes {
 
   /** Call this when the application sends mail, because the user may have signed in again. */
   retryRefused(): void {
-    if (this.#current.refusal !== undefined) {
+    if (this.#refusals.isRefused(this.#current)) {
       getEdges(this.#host).forgetRefusal()
       this.#reopenRefused()
     }
@@ -223,14 +214,14 @@ export class Mailboxes {
   close(): void {
     this.#isClosed = true
     this.#nextRefresh?.cancel()
+    this.#reopening.stop()
 
     for (const stop of this.#stopWatching) {
       stop()
     }
 
-    for (const { connection, api, nextPublication, reopening } of this.#mailboxes.values()) {
+    for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
       nextPublication?.cancel()
-      reopening?.cancel()
       connection?.socket.close()
       api.close()
     }
@@ -255,7 +246,7 @@ export class Mailboxes {
 
   get #current(): Mailbox {
     const { working, configured } = getEdges(this.#host)
-    return this.#at((working[0] ?? configured[0]) as EdgeAccess)
+    return this.#findOrOpen((working[0] ?? configured[0]) as EdgeAccess)
   }
 
   /**
@@ -265,18 +256,23 @@ export class Mailboxes {
   #addMissing(): void {
     const { working, configured } = getEdges(this.#host)
     for (const edge of [...configured, ...working]) {
-      this.#at(edge)
+      this.#findOrOpen(edge)
     }
   }
 
-  #at(edge: EdgeAccess): Mailbox {
+  #findOrOpen(edge: EdgeAccess): Mailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) {
       return known
     }
 
-    const denied = (error: WaypostError) =>
-      edge === getEdges(this.#host).working[0] && this.#listener.denied(error)
+    const denied = (error: WaypostError) => {
+      const isCurrent = edge === getEdges(this.#host).working[0]
+      if (isCurrent) {
+        this.#listener.denied(error)
+      }
+    }
+
     const api = new MailboxApi(edge, denied, this.#device)
     const restorePush = () =>
       restoreSubscription(this.#host, edge, this.#device).catch(
@@ -291,8 +287,6 @@ export class Mailboxes {
       }),
       isConnected: false,
       isOpen: false,
-      refusals: 0,
-      refusedAtMs: 0,
     }
 
     this.#mailboxes.set(edge, mailbox)
@@ -325,7 +319,7 @@ export class Mailboxes {
         )
 
         markLost(mailbox, socket.cause ?? `the connection to the mailbox ended: ${reason}`)
-        this.#refused(mailbox, reason)
+        this.#reopening.dispatch({ kind: 'refused', mailbox, reason })
       },
     })
 
@@ -335,7 +329,7 @@ export class Mailboxes {
           this.#listener.opened()
         }
 
-        mailbox.refusal = undefined
+        this.#reopening.dispatch({ kind: 'accepted', mailbox })
         mailbox.isConnected = true
         mailbox.prekeys.stock = { signedPrekey: undefined, oneTimeLeft: prekeysLeft }
         void this.#publish(mailbox)
@@ -360,51 +354,16 @@ export class Mailboxes {
     socket.start()
   }
 
-  #refused(mailbox: Mailbox, reason: SocketEnd): void {
-    if (mailbox.refusal === undefined) {
-      this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
-    }
-
-    mailbox.refusal = reason
-
-    if (this.#isClosed || FINAL_ENDS.includes(reason)) {
-      return
-    }
-
-    // Being accepted does not reset the backoff, because two copies of one device would then take
-    // the mailbox from each other in a tight loop.
-    const isRepeated = nowMs() - mailbox.refusedAtMs < 2 * REOPEN_MAX_MS
-    mailbox.refusals = isRepeated ? mailbox.refusals + 1 : 0
-    mailbox.refusedAtMs = nowMs()
-
-    const delayMs = backoffMs(mailbox.refusals, REOPEN_BASE_MS, REOPEN_MAX_MS)
-    mailbox.reopening = setAlarm(nowMs() + delayMs, () => this.#reopen(mailbox))
-  }
-
-  /** Skips the backoff, except where another socket of this device has taken over. */
   #reopenRefused(): void {
-    for (const mailbox of this.#mailboxes.values()) {
-      if (mailbox.refusal !== 'superseded') {
-        this.#reopen(mailbox)
-      }
-    }
+    this.#reopening.dispatch({ kind: 'retryNow' })
   }
 
-  /** While the client remembers that the user was refused, this fails without any request. */
-  #reopen(mailbox: Mailbox): void {
-    if (this.#isClosed || mailbox.reopening === undefined) {
-      return
-    }
-
-    mailbox.reopening.cancel()
-    mailbox.reopening = undefined
-
-    if (nowMs() >= this.#refusalStandsUntilMs) {
-      this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
+  #perform(effect: ReopeningEffect<Mailbox>): void {
+    if (effect.kind === 'forgetRefusal') {
       getEdges(this.#host).forgetRefusal()
+    } else if (!this.#isClosed) {
+      this.#connect(effect.mailbox)
     }
-
-    this.#connect(mailbox)
   }
 
   async #announceOnce(edge: EdgeAccess, { atMs, device, by }: DeviceReplacedFrame): Promise<void> {

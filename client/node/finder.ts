@@ -2,243 +2,35 @@
 // room at the edge. Once a link works, both peers prove that they know the group's name, and only
 // then is the peer revealed to the application.
 
-import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
-import dns from 'node:dns/promises'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { type Address, addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import {
-  REDIAL_MS,
-  SOURCE_ADDRESSES_MAX,
-  SOURCE_PERIOD_MS,
-  VERIFY_MS,
-} from '../../protocol/node/limits.ts'
+  type DialAttempt,
+  Dialler,
+  type DiallerEffect,
+  type DiallerInput,
+} from '../../protocol/node/dialler.ts'
+import { REDIAL_MS, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
 import {
   checkOptions,
   type Endpoint,
   type FeatureHost,
   Listeners,
+  MachineRunner,
   type Meeting,
   meet,
   nowMs,
   oncePer,
   type Waypost,
 } from '../core/index.ts'
-import { getLinks, leaseClockMs } from '../core/internals.ts'
-import { dhtOf } from '../dht/index.ts'
+import { getLinks } from '../core/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
+import { GroupKey } from './group-key.ts'
 import { Introductions } from './introductions.ts'
-import { mayDial } from './local-addresses.ts'
 import { Mdns } from './mdns.ts'
+import { dhtSource, dnsSource } from './sources.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
-
-// ---- finding peers through DNS and the DHT
-
-/** Our DHT entries last an hour, and are renewed after half an hour. */
-const DHT_TTL_MS = 3_600_000
-/**
- * Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole
- * list.
- */
-const DHT_ADDRESSES_MAX = 3
-
-function dnsSource(domain: string): PeerSource {
-  const find = async () => {
-    const [texts, services] = await Promise.allSettled([
-      dns.resolveTxt(`_waypost.${domain}`),
-      dns.resolveSrv(`_waypost._tcp.${domain}`),
-    ])
-    if (texts.status === 'rejected' && services.status === 'rejected') {
-      throw new Error(
-        `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`,
-        {
-          cause: texts.reason,
-        },
-      )
-    }
-
-    return [
-      ...itemsOf(texts).flatMap((parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? []),
-      ...itemsOf(services).map(({ name, port }) => `${name}:${port}`),
-    ]
-  }
-
-  return { name: 'dns', find }
-}
-
-/**
- * Finds peers through the DHT, where each peer registers under the group's tag and publishes its
- * addresses in a signed record.
- */
-function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
-  const dht = dhtOf(waypost)
-  const name = `waypost/node/${tag}`
-  let published = { text: '', renewAtMs: 0 }
-  const publish = async (signal: AbortSignal) => {
-    await connector.publicHost.refresh()
-
-    const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
-    if (text === published.text && leaseClockMs() < published.renewAtMs) {
-      return
-    }
-
-    await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
-    await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
-    published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
-  }
-
-  const addressesOf = async (peer: string, signal: AbortSignal) => {
-    const { value } = await dht.resolve(peer, name, { signal })
-    const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
-    return addresses.flatMap((each) =>
-      each && !each.id && mayDial(each) ? `${peer}@${addressText(each)}` : [],
-    )
-  }
-
-  const find = async ({ signal }: { readonly signal: AbortSignal }) => {
-    await publish(signal)
-    const others = (await dht.discover(name, { signal })).filter(({ peer }) => peer !== waypost.id)
-    const answers = await Promise.allSettled(others.map(({ peer }) => addressesOf(peer, signal)))
-
-    return answers.flatMap(itemsOf)
-  }
-
-  return { name: 'dht', find }
-}
-
-function itemsOf<Item>(result: PromiseSettledResult<Item[]>): Item[] {
-  return result.status === 'fulfilled' ? result.value : []
-}
-
-// ---- the key derived from a group's name (sources see only a tag derived from it, while peers
-// prove that they hold the key)
-
-export class GroupKey {
-  readonly tag: Buffer
-  readonly #key: Buffer
-
-  constructor(network: string, name: string) {
-    this.#key = createHash('sha256')
-      .update(JSON.stringify(['waypost/1 node group', network, name]))
-      .digest()
-    this.tag = this.#mac('tag').subarray(0, KEY_BYTES)
-  }
-
-  get tagText(): string {
-    return this.tag.toString('hex')
-  }
-
-  /**
-   * A proof is bound to the connection ids of both its sender and its receiver, so neither the
-   * receiver nor a third party can reuse it.
-   */
-  proof(from: Endpoint, to: Endpoint): Buffer {
-    return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
-  }
-
-  isProof(bytes: Uint8Array, from: Endpoint, to: Endpoint): boolean {
-    const expected = this.proof(from, to)
-    return bytes.length === expected.length && timingSafeEqual(bytes, expected)
-  }
-
-  #mac(text: string): Buffer {
-    return createHmac('sha256', this.#key).update(text).digest()
-  }
-}
-
-// ---- dialling the addresses that sources report, until a peer is found at each (duplicates are
-// dialled only once)
-
-interface DiallerOwner {
-  dial(address: Address, source: string): Promise<Endpoint>
-  /** Returns false if this endpoint has already been found, or is this client itself. */
-  wants(endpoint: Endpoint): boolean
-  problem(error: unknown, source: string): void
-}
-
-interface Target {
-  readonly address: Address
-  /** The sources that reported this address. The first is credited with finding the peer. */
-  readonly sources: Set<string>
-  endpoint?: Endpoint
-  tries: number
-  dueAtMs: number
-}
-
-class Dialler {
-  readonly #owner: DiallerOwner
-  readonly #targets = new Map<string, Target>()
-
-  constructor(owner: DiallerOwner) {
-    this.#owner = owner
-  }
-
-  /** Replaces the addresses that a source reported earlier with its new list. */
-  answered(source: string, addresses: readonly string[]): void {
-    const named = new Set<Target>()
-    for (const text of addresses.slice(0, SOURCE_ADDRESSES_MAX)) {
-      const address = parseAddress(text)
-      if (address === undefined) {
-        this.#owner.problem(
-          new TypeError(
-            `${JSON.stringify(text)} is not a valid address; use host:port or id@host:port`,
-          ),
-          source,
-        )
-        continue
-      }
-
-      const target = this.#targets.get(text) ?? {
-        address,
-        sources: new Set(),
-        tries: 0,
-        dueAtMs: 0,
-      }
-
-      this.#targets.set(text, target)
-      named.add(target)
-    }
-
-    for (const [text, target] of this.#targets) {
-      target.sources[named.has(target) ? 'add' : 'delete'](source)
-      if (target.sources.size === 0) {
-        this.#targets.delete(text)
-      }
-    }
-
-    this.dialDue()
-  }
-
-  dialDue(): void {
-    for (const target of this.#targets.values()) {
-      if (target.endpoint !== undefined && !this.#owner.wants(target.endpoint)) {
-        target.tries = 0
-      } else if (nowMs() >= target.dueAtMs) {
-        void this.#dial(target)
-      }
-    }
-  }
-
-  async #dial(target: Target): Promise<void> {
-    const [source = ''] = target.sources
-    target.dueAtMs = Number.POSITIVE_INFINITY
-
-    try {
-      target.endpoint = await this.#owner.dial(target.address, source)
-    } catch (cause) {
-      const { message, code } = cause as NodeJS.ErrnoException
-      const error = new Error(`${addressText(target.address)}: ${message || code}`, { cause })
-
-      if (target.tries === 0) {
-        this.#owner.problem(error, source)
-      }
-    }
-
-    // The jitter keeps two peers from dialling each other at the same moment again.
-    const waitMs = REDIAL_MS * 2 ** target.tries++ * (0.5 + Math.random())
-    target.dueAtMs = nowMs() + Math.min(SOURCE_PERIOD_MS, waitMs)
-  }
-}
 
 /** Timeout for one query to a source. */
 const SOURCE_TIMEOUT_MS = 20_000
@@ -271,7 +63,7 @@ export class Finder {
   readonly #key: GroupKey
   readonly #listeners = new Listeners<PeerFinderEvents>('finder', ['join', 'leave', 'problem'])
   readonly #introductions: Introductions
-  readonly #dialler: Dialler
+  readonly #dialler: MachineRunner<DiallerInput<Endpoint>, DiallerEffect>
   readonly #mdns: Mdns | undefined
   readonly #sources: readonly PeerSource[]
   /** Both maps are keyed by connection id. */
@@ -290,7 +82,7 @@ export class Finder {
     this.#key = new GroupKey(host.self.network, name)
 
     const { tag, tagText } = this.#key
-    const open = Finder.#allOf(host)
+    const open = Finder.#openFinders(host)
     if (open.has(tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     }
@@ -302,14 +94,14 @@ export class Finder {
       introduced: (endpoint, source) => this.#consider(endpoint, source, nowMs() + VERIFY_MS),
     })
 
-    this.#dialler = new Dialler({
-      dial: (address, source) => this.#introductions.dial(address, source),
-      wants: (endpoint) => endpoint.id !== host.self.id && !this.#isFound(endpoint),
-      problem: (error, source) => this.#problem(error, source),
-    })
+    const isWanted = (endpoint: Endpoint) =>
+      endpoint.id !== host.self.id && !this.#isFound(endpoint)
+    const dialler = new Dialler({ isWanted, random: Math.random })
+    this.#dialler = new MachineRunner(dialler, (effect) => this.#perform(effect))
 
     const { mdns = true, dht, dns, list, sources = [] } = options
-    const onAddresses = (addresses: readonly string[]) => this.#dialler.answered('mdns', addresses)
+    const onAddresses = (addresses: readonly string[]) =>
+      this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses })
     this.#mdns = mdns && listener ? new Mdns(tagText, listener.port, onAddresses) : undefined
     this.#sources = [
       list && { name: 'list', find: async () => list },
@@ -338,7 +130,7 @@ export class Finder {
   }
 
   /** The open finders of each client, by their tags. */
-  static readonly #allOf = oncePer((host: FeatureHost): Map<string, Finder> => {
+  static readonly #openFinders = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
     host.peers.onMessage((from, bytes) => {
       for (const finder of open.values()) {
@@ -386,7 +178,7 @@ export class Finder {
       }
 
       if (!this.#closing.signal.aborted) {
-        this.#dialler.answered(source.name, addresses)
+        this.#dialler.dispatch({ kind: 'reported', source: source.name, addresses })
       }
     } catch (error) {
       this.#problem(error, source.name)
@@ -405,7 +197,9 @@ export class Finder {
         this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
         return true
       },
-      memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
+      memberLeft: ({ connectionId }) => {
+        this.#candidates.delete(connectionId)
+      },
       closed: (reason) => {
         this.#room = undefined
 
@@ -429,7 +223,36 @@ export class Finder {
       }
     }
 
-    this.#dialler.dialDue()
+    this.#dialler.dispatch({ kind: 'wake' })
+  }
+
+  #perform(effect: DiallerEffect): void {
+    switch (effect.kind) {
+      case 'dial':
+        void this.#dial(effect.attempt)
+        return
+
+      case 'invalidAddress': {
+        const problem = `${JSON.stringify(effect.text)} is not a valid address; use host:port or id@host:port`
+        return this.#problem(new TypeError(problem), effect.source)
+      }
+
+      case 'unreachable': {
+        const { attempt, cause } = effect
+        const { message, code } = cause as NodeJS.ErrnoException
+        const error = new Error(`${addressText(attempt.address)}: ${message || code}`, { cause })
+        return this.#problem(error, attempt.source)
+      }
+    }
+  }
+
+  async #dial(attempt: DialAttempt): Promise<void> {
+    try {
+      const peer = await this.#introductions.dial(attempt.address, attempt.source)
+      this.#dialler.dispatch({ kind: 'reached', attempt, peer })
+    } catch (cause) {
+      this.#dialler.dispatch({ kind: 'failed', attempt, cause })
+    }
   }
 
   #problem(error: unknown, source: string): void {
@@ -445,9 +268,9 @@ export class Finder {
   // ---- proofs -----------------------------------------------------------------------------------
 
   #accepts(id: string): boolean {
-    const { self } = this.#host
-    const { isBlocked } = this.#host.peers
-    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) {
+    const { self, peers } = this.#host
+    const isFull = this.#found.size >= FOUND_PEERS_MAX
+    if (isFull || id === self.id || peers.isBlocked(id as Endpoint['id'])) {
       return false
     }
 
@@ -482,7 +305,8 @@ export class Finder {
   }
 
   #linkChanged({ connectionId }: Endpoint): void {
-    const [candidate, found] = [this.#candidates.get(connectionId), this.#found.get(connectionId)]
+    const candidate = this.#candidates.get(connectionId)
+    const found = this.#found.get(connectionId)
     const endpoint = found ?? candidate?.endpoint
     if (endpoint === undefined || this.#closing.signal.aborted) {
       return
@@ -553,7 +377,7 @@ export class Finder {
     }
 
     this.#closing.abort()
-    Finder.#allOf(this.#host).delete(this.#key.tagText)
+    Finder.#openFinders(this.#host).delete(this.#key.tagText)
 
     for (const timer of this.#timers) {
       clearInterval(timer)

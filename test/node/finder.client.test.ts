@@ -11,7 +11,7 @@ import type { Endpoint } from '../../client/core/base/types.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
 import type { Waypost } from '../../client/index.ts'
-import { GroupKey } from '../../client/node/finder.ts'
+import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
 import {

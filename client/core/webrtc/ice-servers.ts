@@ -1,8 +1,6 @@
-// The ICE servers of a client's direct connections. The client requests TURN credentials from the
-// edge when it makes its first connection, and renews them as long as any connection exists. It
-// does not request them if the edge has no TURN, or if the application has its own servers.
+// The ICE servers of a client's direct connections. Unless the application has its own servers, they
+// come from the edge. protocol/core/edge/turn/renewal.ts decides when to request TURN credentials.
 
-import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
   DEFAULT_PATH_INFO,
@@ -12,13 +10,15 @@ import {
   parseTurnServers,
   type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
+import { TURN_AWAITED_MS } from '../../../protocol/core/edge/turn/limits.ts'
 import {
-  TURN_AWAITED_MS,
-  TURN_RENEW_AT,
-  TURN_RENEW_SPREAD,
-} from '../../../protocol/core/edge/turn/limits.ts'
-import { type Alarm, leaseClockMs } from '../base/clock.ts'
+  type RenewalEffect,
+  type RenewalInput,
+  TurnRenewal,
+} from '../../../protocol/core/edge/turn/renewal.ts'
+import { leaseClockMs } from '../base/clock.ts'
 import { setLeaseAlarm } from '../base/lease-alarm.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
@@ -26,9 +26,6 @@ import { edgeErrorOf } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_ANSWER_MS = 10_000
-/** Initial and maximum backoff after a failed request for credentials. */
-const TURN_FAILED_RETRY_MS = 2_000
-const TURN_FAILED_RETRY_MAX_MS = 120_000
 
 export interface IceSource {
   readonly edges: Edges
@@ -39,7 +36,6 @@ export interface IceSource {
 interface Credentials {
   readonly servers: readonly IceServer[]
   readonly turnServers: readonly TurnServer[]
-  readonly untilMs: number
 }
 
 /** Throws if the application's value is not a list of ICE servers. */
@@ -55,16 +51,22 @@ export function checkedIceServers(servers: unknown): readonly IceServer[] {
 export class IceServers {
   readonly #source: IceSource
   readonly #connections = new Set<() => void>()
+  readonly #renewal = new TurnRenewal({
+    hasTurn: () => this.#usesEdgeTurn,
+    random: () => Math.random(),
+  })
+  readonly #runner = new MachineRunner<RenewalInput, RenewalEffect>(
+    this.#renewal,
+    () => {
+      this.#pending = this.#request()
+    },
+    { nowMs: leaseClockMs, setAlarm: setLeaseAlarm },
+  )
   #credentials: Credentials | undefined
-  /** When to request new credentials. */
-  #requestAtMs = 0
   #pending: Promise<void> | undefined
-  #alarm: Alarm | undefined
   #stopWatching: (() => void) | undefined
   #successes = 0
   #failures = 0
-  /** Number of failures since the last success. */
-  #failedInARow = 0
 
   constructor(source: IceSource) {
     this.#source = source
@@ -73,12 +75,7 @@ export class IceServers {
   /** The servers that are known now. */
   get now(): readonly IceServer[] {
     const { custom, edges } = this.#source
-    return (
-      custom ??
-      (this.#isValid ? this.#credentials?.servers : undefined) ??
-      edges.current.info?.iceServers ??
-      []
-    )
+    return custom ?? this.#validCredentials?.servers ?? edges.current.info?.iceServers ?? []
   }
 
   /**
@@ -114,7 +111,7 @@ export class IceServers {
 
   /** The TURN servers that two peers can choose from. */
   get turnServers(): readonly TurnServer[] {
-    return (this.#isValid ? this.#credentials?.turnServers : undefined) ?? []
+    return this.#validCredentials?.turnServers ?? []
   }
 
   /** Undefined if this client never requests credentials. */
@@ -123,12 +120,10 @@ export class IceServers {
       return undefined
     }
 
-    const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
+    const atMs = leaseClockMs()
     return {
-      state: this.#isValid ? 'valid' : this.#pending === undefined ? failed : 'requesting',
-      expiresInMs: this.#isValid
-        ? Math.max(0, (this.#credentials?.untilMs ?? 0) - leaseClockMs())
-        : undefined,
+      state: this.#renewal.state(atMs),
+      expiresInMs: this.#renewal.expiresInMs(atMs),
       successes: this.#successes,
       failures: this.#failures,
     }
@@ -150,17 +145,17 @@ export class IceServers {
       )
     }
 
-    if (!(purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn)) {
+    const needsTurn = purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn
+    if (!needsTurn) {
       return undefined
     }
 
-    if (leaseClockMs() >= this.#requestAtMs) {
-      this.#request()
+    this.#runner.dispatch({ kind: 'needed' })
+    if (this.#validCredentials !== undefined || this.#pending === undefined) {
+      return undefined
     }
 
-    return this.#isValid || this.#pending === undefined
-      ? undefined
-      : this.#withTimeout(this.#pending)
+    return this.#withTimeout(this.#pending)
   }
 
   /** Resolves when the edge has named its ICE servers, or has failed to. */
@@ -183,8 +178,8 @@ export class IceServers {
    */
   follow(renewed: () => void): () => void {
     this.#connections.add(renewed)
-    this.#stopWatching ??= watchNetwork(() => this.#networkChanged())
-    this.#schedule()
+    this.#stopWatching ??= watchNetwork(() => this.#runner.dispatch({ kind: 'networkChanged' }))
+    this.#runner.dispatch({ kind: 'connections', hasAny: true })
 
     return () => {
       this.#connections.delete(renewed)
@@ -193,8 +188,7 @@ export class IceServers {
         return
       }
 
-      this.#alarm?.cancel()
-      this.#alarm = undefined
+      this.#runner.dispatch({ kind: 'connections', hasAny: false })
       this.#stopWatching?.()
       this.#stopWatching = undefined
     }
@@ -204,109 +198,47 @@ export class IceServers {
     return this.#source.custom === undefined && this.#source.edges.current.info?.turn === true
   }
 
-  get #isValid(): boolean {
-    return this.#credentials !== undefined && leaseClockMs() < this.#credentials.untilMs
+  get #validCredentials(): Credentials | undefined {
+    return this.#renewal.state(leaseClockMs()) === 'valid' ? this.#credentials : undefined
   }
 
-  #networkChanged(): void {
-    if (this.#failedInARow === 0) {
+  async #request(): Promise<void> {
+    const outcome = await this.#fetchCredentials()
+    this.#pending = undefined
+    this.#runner.dispatch(outcome)
+
+    if (outcome.kind !== 'granted') {
+      this.#failures++
       return
     }
 
-    this.#failedInARow = 1
-    this.#requestAtMs = 0
-    this.#schedule()
+    this.#successes++
+    for (const renewed of [...this.#connections]) {
+      renewed()
+    }
   }
 
-  /** Schedules the next renewal. Credentials that were never needed are not renewed. */
-  #schedule(): void {
-    this.#alarm?.cancel()
-    this.#alarm = undefined
+  async #fetchCredentials(): Promise<RenewalInput> {
+    const { edges } = this.#source
 
-    if (this.#connections.size === 0 || this.#pending !== undefined) {
-      return
-    }
-
-    if (
-      (this.#credentials === undefined && this.#failedInARow === 0) ||
-      this.#requestAtMs === Number.POSITIVE_INFINITY
-    ) {
-      return
-    }
-
-    this.#alarm = setLeaseAlarm(this.#requestAtMs, () => {
-      this.#alarm = undefined
-      this.#request()
-    })
-  }
-
-  #request(): void {
-    if (this.#pending !== undefined || !this.#usesEdgeTurn) {
-      return
-    }
-
-    this.#pending = this.#fetch().then((after) => {
-      this.#pending = undefined
-      this.#schedule()
-
-      if (after === 'renewed') {
-        for (const renewed of [...this.#connections]) {
-          renewed()
-        }
-      }
-    })
-  }
-
-  async #fetch(): Promise<'renewed' | 'failed'> {
-    let retryAfterMs = 0
     try {
       const signal = AbortSignal.timeout(TURN_ANSWER_MS)
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
-      const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
+      const response = await fetchFromEdge(edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
-      if (response.ok && this.#store(body)) {
-        return 'renewed'
+
+      const servers = parseIceServers(body?.iceServers)
+      const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
+      const hasLifetime = typeof lifetimeMs === 'number' && lifetimeMs > 0
+      if (!response.ok || servers === undefined || !hasLifetime) {
+        return { kind: 'failed', retryAfterMs: edgeErrorOf(body).retryAfterMs }
       }
 
-      retryAfterMs = Math.min(edgeErrorOf(body).retryAfterMs, TURN_FAILED_RETRY_MAX_MS)
+      this.#credentials = { servers, turnServers: parseTurnServers(body?.turnServers) }
+      return { kind: 'granted', lifetimeMs }
     } catch (error) {
-      this.#source.edges.client.failures.reporter('requesting TURN credentials')(error)
+      edges.client.failures.reporter('requesting TURN credentials')(error)
+      return { kind: 'failed', retryAfterMs: 0 }
     }
-
-    this.#failures++
-    const delayMs = backoffMs(
-      this.#failedInARow++,
-      TURN_FAILED_RETRY_MS,
-      TURN_FAILED_RETRY_MAX_MS,
-      Math.random,
-    )
-
-    this.#requestAtMs = leaseClockMs() + Math.max(retryAfterMs, delayMs)
-    return 'failed'
-  }
-
-  /**
-   * Stores credentials. Their expiry is computed from their lifetime rather than from a timestamp,
-   * because our clock may differ from the edge's.
-   */
-  #store(body: Record<string, unknown> | null): boolean {
-    const servers = parseIceServers(body?.iceServers)
-    const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
-    if (servers === undefined || typeof lifetimeMs !== 'number' || !(lifetimeMs > 0)) {
-      return false
-    }
-
-    const share = TURN_RENEW_AT + (Math.random() * 2 - 1) * TURN_RENEW_SPREAD
-    this.#credentials = {
-      servers,
-      turnServers: parseTurnServers(body?.turnServers),
-      untilMs: leaseClockMs() + lifetimeMs,
-    }
-
-    this.#requestAtMs = leaseClockMs() + lifetimeMs * share
-    this.#successes++
-    this.#failedInARow = 0
-
-    return true
   }
 }

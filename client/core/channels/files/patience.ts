@@ -1,21 +1,14 @@
-// Decides when a file transfer that makes no progress has failed.
-//
-// Elapsed time cannot decide that, because a transfer must outlast an outage of any length, and the
-// roster cannot either, because a dead connection looks alive for a while. So a stalled transfer
-// probes its peer, and the clock stands still while a probe is unanswered. The default timeout
-// therefore counts only the time in which the peer could have made progress, and did not.
+// Waits for the steps of a file transfer, and words its errors.
+// protocol/core/channels/stall-detector.ts decides when a transfer without progress has failed.
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../../protocol/core/base/timeouts.ts'
-import { nowMs, setAlarm } from '../../base/clock.ts'
+import {
+  StallDetector,
+  type StallEffect,
+  type StallInput,
+} from '../../../../protocol/core/channels/stall-detector.ts'
+import { MachineRunner } from '../../base/machine-runner.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-
-/**
- * How often a stalled transfer looks at its peer. We count ticks instead of reading the clock, so
- * that sleep counts as an outage.
- */
-export const TICK_MS = 1_000
-const PROBE_EVERY_MS = 5_000
 
 export function stalledError(ms: number): WaypostError {
   return new WaypostError('timeout', `the file transfer made no progress for ${ms} ms`)
@@ -53,50 +46,32 @@ export function patiently<Result>(
   timeoutMs: number | undefined,
 ): Promise<Result> {
   const { promise: failed, reject } = Promise.withResolvers<never>()
-  let progressAtMs = nowMs()
-  let idleMs = 0
-  let isProbing = false
-  const probe = async () => {
-    isProbing = true
 
-    if (!(await stream().remote.probe())) {
-      idleMs = 0
-    } else if (idleMs >= DEFAULT_TIMEOUT_MS) {
-      reject(stalledError(idleMs))
-    }
+  const perform = (effect: StallEffect): void => {
+    switch (effect.kind) {
+      case 'inspect':
+        return runner.dispatch({
+          kind: 'inspected',
+          progressAtMs: stream().progressAtMs(role === 'sender'),
+          hasPeerLeft: stream().remote.hasLeft(),
+        })
 
-    isProbing = false
-  }
+      case 'probe':
+        void stream()
+          .remote.probe()
+          .then((isAnswered) => runner.dispatch({ kind: 'probed', isAnswered }))
+        return
 
-  const dueAtMs = () => progressAtMs + (timeoutMs ?? Number.POSITIVE_INFINITY)
-  const schedule = () => setAlarm(Math.min(nowMs() + TICK_MS, dueAtMs()), tick)
-  const tick = (): void => {
-    const latestMs = stream().progressAtMs(role === 'sender')
-    if (latestMs > progressAtMs) {
-      ;[progressAtMs, idleMs] = [latestMs, 0]
-    }
+      case 'peerLeft':
+        return reject(leftError(role))
 
-    if (stream().remote.hasLeft()) {
-      return reject(leftError(role))
-    }
-
-    if (nowMs() >= dueAtMs()) {
-      return reject(stalledError(timeoutMs as number))
-    }
-
-    alarm = schedule()
-
-    if (timeoutMs !== undefined || isProbing) {
-      return
-    }
-
-    idleMs += TICK_MS
-
-    if (idleMs % PROBE_EVERY_MS === 0) {
-      void probe()
+      case 'stalled':
+        return reject(stalledError(effect.forMs))
     }
   }
 
-  let alarm = schedule()
-  return Promise.race([step, failed]).finally(() => alarm.cancel())
+  const runner = new MachineRunner<StallInput, StallEffect>(new StallDetector(timeoutMs), perform)
+  runner.dispatch({ kind: 'start' })
+
+  return Promise.race([step, failed]).finally(() => runner.stop())
 }

@@ -11,6 +11,7 @@ import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../../protocol/core/base/read-stream.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import { TICK_MS } from '../../../../protocol/core/channels/stall-detector.ts'
 import type { FileResult, RoomFileOptions, To } from '../../api.ts'
 import { nowMs, TIMER_MAX_MS } from '../../base/clock.ts'
 import { report } from '../../base/listeners.ts'
@@ -21,7 +22,7 @@ import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { begin, checkSignal, endpointOf, type Owner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
-import { explainReset, leftError, patiently, stalledError, TICK_MS } from './patience.ts'
+import { explainReset, leftError, patiently, stalledError } from './patience.ts'
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024

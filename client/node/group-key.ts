@@ -1,0 +1,39 @@
+// The key that a finder derives from its group's name. Sources see only a tag that is derived from
+// the key, while peers prove that they hold the key itself.
+
+import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
+import type { Endpoint } from '../core/index.ts'
+import { KEY_BYTES } from './tcp-listener.ts'
+
+export class GroupKey {
+  readonly tag: Buffer
+  readonly #key: Buffer
+
+  constructor(network: string, name: string) {
+    this.#key = createHash('sha256')
+      .update(JSON.stringify(['waypost/1 node group', network, name]))
+      .digest()
+    this.tag = this.#mac('tag').subarray(0, KEY_BYTES)
+  }
+
+  get tagText(): string {
+    return this.tag.toString('hex')
+  }
+
+  /**
+   * A proof is bound to the connection ids of both its sender and its receiver, so neither the
+   * receiver nor a third party can reuse it.
+   */
+  proof(from: Endpoint, to: Endpoint): Buffer {
+    return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
+  }
+
+  isProof(bytes: Uint8Array, from: Endpoint, to: Endpoint): boolean {
+    const expected = this.proof(from, to)
+    return bytes.length === expected.length && timingSafeEqual(bytes, expected)
+  }
+
+  #mac(text: string): Buffer {
+    return createHmac('sha256', this.#key).update(text).digest()
+  }
+}

@@ -1,0 +1,91 @@
+// The sources with which a finder looks for peers in DNS and in the DHT.
+
+import dns from 'node:dns/promises'
+import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import type { Waypost } from '../core/index.ts'
+import { leaseClockMs } from '../core/internals.ts'
+import { dhtOf } from '../dht/index.ts'
+import type { PeerSource } from './api.ts'
+import type { NodeConnector } from './connector.ts'
+import { mayDial } from './local-addresses.ts'
+
+/** Our DHT entries last an hour, and are renewed after half an hour. */
+const DHT_TTL_MS = 3_600_000
+/**
+ * Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole
+ * list.
+ */
+const DHT_ADDRESSES_MAX = 3
+
+export function dnsSource(domain: string): PeerSource {
+  const find = async () => {
+    const [texts, services] = await Promise.allSettled([
+      dns.resolveTxt(`_waypost.${domain}`),
+      dns.resolveSrv(`_waypost._tcp.${domain}`),
+    ])
+    if (texts.status === 'rejected' && services.status === 'rejected') {
+      throw new Error(
+        `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`,
+        {
+          cause: texts.reason,
+        },
+      )
+    }
+
+    return [
+      ...itemsIfFulfilled(texts).flatMap(
+        (parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? [],
+      ),
+      ...itemsIfFulfilled(services).map(({ name, port }) => `${name}:${port}`),
+    ]
+  }
+
+  return { name: 'dns', find }
+}
+
+/**
+ * Finds peers through the DHT, where each peer registers under the group's tag and publishes its
+ * addresses in a signed record.
+ */
+export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
+  const dht = dhtOf(waypost)
+  const name = `waypost/node/${tag}`
+  let published = { text: '', renewAtMs: 0 }
+  const publish = async (signal: AbortSignal) => {
+    await connector.publicHost.refresh()
+
+    const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
+    if (text === published.text && leaseClockMs() < published.renewAtMs) {
+      return
+    }
+
+    await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
+    await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
+    published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
+  }
+
+  const resolveAddresses = async (peer: string, signal: AbortSignal) => {
+    const { value } = await dht.resolve(peer, name, { signal })
+    const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
+    return addresses.flatMap((address) => {
+      const isUsable = address !== undefined && !address.id && mayDial(address)
+      return isUsable ? `${peer}@${addressText(address)}` : []
+    })
+  }
+
+  const find = async ({ signal }: { readonly signal: AbortSignal }) => {
+    await publish(signal)
+    const others = (await dht.discover(name, { signal })).filter(({ peer }) => peer !== waypost.id)
+    const answers = await Promise.allSettled(
+      others.map(({ peer }) => resolveAddresses(peer, signal)),
+    )
+
+    return answers.flatMap(itemsIfFulfilled)
+  }
+
+  return { name: 'dht', find }
+}
+
+function itemsIfFulfilled<Item>(result: PromiseSettledResult<Item[]>): Item[] {
+  return result.status === 'fulfilled' ? result.value : []
+}

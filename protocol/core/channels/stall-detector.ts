@@ -1,0 +1,109 @@
+// Decides when a file transfer that makes no progress has failed.
+//
+// Elapsed time cannot decide that, because a transfer must outlast an outage of any length, and the
+// roster cannot either, because a dead connection looks alive for a while. So a stalled transfer
+// probes its peer, and the clock stands still while a probe is unanswered. The default timeout
+// therefore counts only the time in which the peer could have made progress, and did not.
+
+import type { Machine } from '../base/machine-interface.ts'
+import { DEFAULT_TIMEOUT_MS } from '../base/timeouts.ts'
+
+/**
+ * How often a stalled transfer looks at its peer. We count ticks instead of reading the clock, so
+ * that sleep counts as an outage.
+ */
+export const TICK_MS = 1_000
+const PROBE_EVERY_MS = 5_000
+
+export type StallInput =
+  | { readonly kind: 'start' }
+  /** The answer to `inspect`. */
+  | { readonly kind: 'inspected'; readonly progressAtMs: number; readonly hasPeerLeft: boolean }
+  /** The answer to `probe`. */
+  | { readonly kind: 'probed'; readonly isAnswered: boolean }
+  | { readonly kind: 'wake' }
+
+export type StallEffect =
+  /** Asks for the state of the transfer's stream. The host answers at once. */
+  | { readonly kind: 'inspect' }
+  | { readonly kind: 'probe' }
+  | { readonly kind: 'peerLeft' }
+  | { readonly kind: 'stalled'; readonly forMs: number }
+
+/** Watches one step of a transfer. */
+export class StallDetector implements Machine<StallInput, StallEffect> {
+  readonly #timeoutMs: number | undefined
+  #progressAtMs = 0
+  /** How long the peer could have made progress, and did not. */
+  #idleMs = 0
+  #isProbing = false
+  #wakeAtMs: number | undefined
+
+  /** An explicit `timeoutMs` is strict: it also counts outages. */
+  constructor(timeoutMs: number | undefined) {
+    this.#timeoutMs = timeoutMs
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#wakeAtMs
+  }
+
+  receive(input: StallInput, nowMs: number): readonly StallEffect[] {
+    switch (input.kind) {
+      case 'start':
+        this.#progressAtMs = nowMs
+        this.#scheduleTick(nowMs)
+        return []
+
+      case 'wake':
+        this.#wakeAtMs = undefined
+        return [{ kind: 'inspect' }]
+
+      case 'inspected':
+        return input.hasPeerLeft ? [{ kind: 'peerLeft' }] : this.#tick(input.progressAtMs, nowMs)
+
+      case 'probed':
+        return this.#probed(input.isAnswered)
+    }
+  }
+
+  get #deadlineMs(): number {
+    return this.#progressAtMs + (this.#timeoutMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  #scheduleTick(nowMs: number): void {
+    this.#wakeAtMs = Math.min(nowMs + TICK_MS, this.#deadlineMs)
+  }
+
+  #tick(progressAtMs: number, nowMs: number): StallEffect[] {
+    if (progressAtMs > this.#progressAtMs) {
+      this.#progressAtMs = progressAtMs
+      this.#idleMs = 0
+    }
+
+    if (this.#timeoutMs !== undefined && nowMs >= this.#deadlineMs) {
+      return [{ kind: 'stalled', forMs: this.#timeoutMs }]
+    }
+
+    this.#scheduleTick(nowMs)
+    if (this.#timeoutMs !== undefined || this.#isProbing) {
+      return []
+    }
+
+    this.#idleMs += TICK_MS
+    this.#isProbing = this.#idleMs % PROBE_EVERY_MS === 0
+
+    return this.#isProbing ? [{ kind: 'probe' }] : []
+  }
+
+  #probed(isAnswered: boolean): StallEffect[] {
+    this.#isProbing = false
+
+    if (!isAnswered) {
+      this.#idleMs = 0
+      return []
+    }
+
+    return this.#idleMs >= DEFAULT_TIMEOUT_MS ? [{ kind: 'stalled', forMs: this.#idleMs }] : []
+  }
+}

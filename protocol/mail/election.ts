@@ -1,0 +1,134 @@
+// Elects the tab that leads a device's mail. The leader is whoever holds a lock.
+//
+// A lock alone is not enough in a browser, where a tab can be suspended at any moment and resume
+// much later with stale keys in memory. So there are three mechanisms:
+//
+// 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it
+//    resumes.
+// 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it
+//    stays silent.
+// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing, which
+//    the host does (client/mail/election.ts).
+
+import type { Machine } from '../core/base/machine-interface.ts'
+
+export const PING_INTERVAL_MS = 2_000
+/**
+ * Number of unanswered pings after which the leader is presumed dead. We count pings rather than
+ * time, so that a follower that was itself suspended does not depose a healthy leader.
+ */
+export const UNANSWERED_PINGS_MAX = 3
+/** The pause between a failure and the next request for the lock. */
+export const ELECTION_RETRY_MS = 5_000
+
+export type ElectionInput =
+  /** The tab has opened or resumed. */
+  | { readonly kind: 'start' }
+  | { readonly kind: 'suspend' }
+  | { readonly kind: 'lockAcquired' }
+  /** Another tab has stolen the lock. */
+  | { readonly kind: 'lockLost' }
+  | { readonly kind: 'leaderAnswered' }
+  /** The lock or the storage has failed. */
+  | { readonly kind: 'failed' }
+  | { readonly kind: 'close' }
+  | { readonly kind: 'wake' }
+
+export type ElectionEffect =
+  | { readonly kind: 'requestLock'; readonly steal: boolean }
+  /** Releases the lock or withdraws the request for it. The host reports nothing more about it. */
+  | { readonly kind: 'resign' }
+  | { readonly kind: 'ping' }
+
+export interface ElectionOptions {
+  /** False in Node, where a lock cannot be stolen and repeated pings would be of no use. */
+  readonly canSteal: boolean
+}
+
+export class ElectionMachine implements Machine<ElectionInput, ElectionEffect> {
+  readonly #canSteal: boolean
+  #state: 'resigned' | 'following' | 'leading' | 'closed' = 'resigned'
+  #unansweredPings = 0
+  /** The time of a follower's next ping, or of the next attempt after a failure. */
+  #wakeAtMs: number | undefined
+
+  constructor({ canSteal }: ElectionOptions) {
+    this.#canSteal = canSteal
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#wakeAtMs
+  }
+
+  receive(input: ElectionInput, nowMs: number): readonly ElectionEffect[] {
+    if (this.#state === 'closed') {
+      return []
+    }
+
+    switch (input.kind) {
+      case 'start':
+        return this.#state === 'resigned' ? this.#campaign(nowMs, { steal: false }) : []
+
+      case 'lockLost':
+        return this.#campaign(nowMs, { steal: false })
+
+      case 'lockAcquired':
+        this.#state = 'leading'
+        this.#wakeAtMs = undefined
+        return []
+
+      case 'leaderAnswered':
+        this.#unansweredPings = 0
+        return []
+
+      case 'suspend':
+        return this.#resign('resigned')
+
+      case 'failed':
+        return this.#resign('resigned', nowMs + ELECTION_RETRY_MS)
+
+      case 'close':
+        return this.#resign('closed')
+
+      case 'wake':
+        return this.#wake(nowMs)
+    }
+  }
+
+  #wake(nowMs: number): ElectionEffect[] {
+    if (this.#wakeAtMs === undefined || nowMs < this.#wakeAtMs) {
+      return []
+    }
+
+    if (this.#state === 'resigned') {
+      return this.#campaign(nowMs, { steal: false })
+    }
+
+    if (this.#unansweredPings === UNANSWERED_PINGS_MAX) {
+      return this.#campaign(nowMs, { steal: true })
+    }
+
+    return [this.#ping(nowMs)]
+  }
+
+  #campaign(nowMs: number, { steal }: { steal: boolean }): ElectionEffect[] {
+    this.#state = 'following'
+    this.#unansweredPings = 0
+
+    return [{ kind: 'resign' }, this.#ping(nowMs), { kind: 'requestLock', steal }]
+  }
+
+  #ping(nowMs: number): ElectionEffect {
+    this.#unansweredPings++
+    this.#wakeAtMs = this.#canSteal ? nowMs + PING_INTERVAL_MS : undefined
+
+    return { kind: 'ping' }
+  }
+
+  #resign(state: 'resigned' | 'closed', retryAtMs?: number): ElectionEffect[] {
+    this.#state = state
+    this.#wakeAtMs = retryAtMs
+
+    return [{ kind: 'resign' }]
+  }
+}

@@ -1,0 +1,126 @@
+// Decides when a mailbox that an edge has refused is opened again.
+//
+// A socket reconnects by itself until the edge refuses it. The application has no handle with which
+// to open a mailbox again, so the client then keeps trying with new sockets, at a slower pace.
+
+import { backoffMs } from '../core/base/backoff.ts'
+import type { Machine } from '../core/base/machine-interface.ts'
+import { MINUTE_MS } from '../core/base/units.ts'
+import type { SocketEnd } from '../core/reconnecting-socket/reconnecting-socket.ts'
+
+/** The delay before a refused mailbox is opened again. It doubles up to the maximum. */
+export const REOPEN_BASE_MS = 2_000
+export const REOPEN_MAX_MS = 15 * MINUTE_MS
+
+/** Minimum time before we ask `token()` or the edge again whether a refusal still stands. */
+export const REFUSAL_STANDS_MS = MINUTE_MS
+
+/** After these refusals the client closes, so there is nothing to retry. */
+const FINAL_ENDS: readonly SocketEnd[] = ['device-removed', 'identity-replaced', 'identity-foreign']
+
+/** `Mailbox` is whatever the host identifies a mailbox by. */
+export type ReopeningInput<Mailbox> =
+  | { readonly kind: 'accepted'; readonly mailbox: Mailbox }
+  | { readonly kind: 'refused'; readonly mailbox: Mailbox; readonly reason: SocketEnd }
+  /** The user may have signed in again, so the mailboxes should not wait for their backoff. */
+  | { readonly kind: 'retryNow' }
+  | { readonly kind: 'wake' }
+
+export type ReopeningEffect<Mailbox> =
+  | { readonly kind: 'reopen'; readonly mailbox: Mailbox }
+  /** While the client remembers that its user was refused, attempts fail without any request. */
+  | { readonly kind: 'forgetRefusal' }
+
+interface Refusals {
+  /** Why the last socket was refused. It is cleared once a socket is accepted. */
+  reason: SocketEnd | undefined
+  /** The number of recent refusals, which determines the backoff. */
+  count: number
+  lastAtMs: number
+  /** Set while the mailbox waits for its next attempt. */
+  reopenAtMs: number | undefined
+}
+
+export class ReopeningMachine<Mailbox>
+  implements Machine<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>
+{
+  readonly #mailboxes = new Map<Mailbox, Refusals>()
+  #refusalStandsUntilMs = 0
+
+  get wakeAtMs(): number | undefined {
+    const times = [...this.#mailboxes.values()].flatMap(({ reopenAtMs }) => reopenAtMs ?? [])
+    return times.length === 0 ? undefined : Math.min(...times)
+  }
+
+  /** Returns true from a refusal until a later socket is accepted. */
+  isRefused(mailbox: Mailbox): boolean {
+    return this.#mailboxes.get(mailbox)?.reason !== undefined
+  }
+
+  receive(input: ReopeningInput<Mailbox>, nowMs: number): readonly ReopeningEffect<Mailbox>[] {
+    switch (input.kind) {
+      case 'accepted':
+        this.#findOrAdd(input.mailbox).reason = undefined
+        return []
+
+      case 'refused':
+        this.#refused(this.#findOrAdd(input.mailbox), input.reason, nowMs)
+        return []
+
+      case 'retryNow':
+        // Signing in does not help where another socket of this device has taken over.
+        return this.#reopen(({ reason }) => reason !== 'superseded', nowMs)
+
+      case 'wake':
+        return this.#reopen(({ reopenAtMs = Infinity }) => reopenAtMs <= nowMs, nowMs)
+    }
+  }
+
+  #refused(refusals: Refusals, reason: SocketEnd, nowMs: number): void {
+    if (refusals.reason === undefined) {
+      this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
+    }
+
+    refusals.reason = reason
+    if (FINAL_ENDS.includes(reason)) {
+      return
+    }
+
+    // Being accepted does not reset the backoff, because two copies of one device would then take
+    // the mailbox from each other in a tight loop.
+    const isRepeated = nowMs - refusals.lastAtMs < 2 * REOPEN_MAX_MS
+    refusals.count = isRepeated ? refusals.count + 1 : 0
+    refusals.lastAtMs = nowMs
+    refusals.reopenAtMs = nowMs + backoffMs(refusals.count, REOPEN_BASE_MS, REOPEN_MAX_MS)
+  }
+
+  #reopen(isDue: (refusals: Refusals) => boolean, nowMs: number): ReopeningEffect<Mailbox>[] {
+    const effects: ReopeningEffect<Mailbox>[] = []
+
+    for (const [mailbox, refusals] of this.#mailboxes) {
+      if (refusals.reopenAtMs === undefined || !isDue(refusals)) {
+        continue
+      }
+
+      if (nowMs >= this.#refusalStandsUntilMs) {
+        this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
+        effects.push({ kind: 'forgetRefusal' })
+      }
+
+      refusals.reopenAtMs = undefined
+      effects.push({ kind: 'reopen', mailbox })
+    }
+
+    return effects
+  }
+
+  #findOrAdd(mailbox: Mailbox): Refusals {
+    let refusals = this.#mailboxes.get(mailbox)
+    if (refusals === undefined) {
+      refusals = { reason: undefined, count: 0, lastAtMs: 0, reopenAtMs: undefined }
+      this.#mailboxes.set(mailbox, refusals)
+    }
+
+    return refusals
+  }
+}
