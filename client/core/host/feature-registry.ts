@@ -32,7 +32,8 @@ import { createRouterPort } from './router-port.ts'
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
 const IMPOSTOR: MemberAccess = { denied: 255, user: '', isImpostor: true }
 
-interface Feature {
+/** What one feature has registered through its host. */
+interface RegisteredFeature {
   readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
   readStatus: () => unknown
@@ -96,7 +97,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly #client: WaypostClient
   readonly #early: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
-  readonly #features = new Map<string, Feature>()
+  readonly #features = new Map<string, RegisteredFeature>()
   /** For the access of each impostor, the access that the edge has stated. */
   readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
   readonly #connected = new Set<PeerLink>()
@@ -131,7 +132,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   #createHost(name: string): FeatureHost {
-    const feature: Feature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
+    const feature: RegisteredFeature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
     this.#features.set(name, feature)
 
     const client = this.#client
@@ -162,7 +163,7 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  #createPeers(name: string, feature: Feature): FeaturePeers {
+  #createPeers(name: string, feature: RegisteredFeature): FeaturePeers {
     const client = this.#client
 
     return {
@@ -201,7 +202,7 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  #allows({ right }: Feature, { connectionId }: Endpoint): boolean {
+  #allows({ right }: RegisteredFeature, { connectionId }: Endpoint): boolean {
     if (right === undefined) {
       return true
     }
@@ -302,10 +303,15 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   get status(): FeatureStatus {
-    const entries = [...this.#features].map(
-      ([name, { readStatus }]) => [name, readStatus()] as const,
-    )
-    return Object.fromEntries(entries.filter(([, status]) => status !== undefined))
+    const status: Record<string, unknown> = {}
+    for (const [name, { readStatus }] of this.#features) {
+      const value = readStatus()
+      if (value !== undefined) {
+        status[name] = value
+      }
+    }
+
+    return status
   }
 
   checkUser(room: Relay, member: KnownMember): void {

@@ -1,4 +1,4 @@
-// A feature's stay in a room, where it meets other peers without the application seeing them. A
+// Lets a feature join a room and meet other peers there, without the application seeing them. A
 // meeting has neither a room key nor presence, because both belong to the application's view.
 
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -130,7 +130,7 @@ export class Meeting {
     await this.#successor?.wait(signal, deadlineMs - nowMs())
   }
 
-  /** The application's stay in the same room, if it has replaced ours. */
+  /** The room of the same name that the application has joined, if it has replaced ours. */
   get #successor(): ActiveRoom | undefined {
     const room = this.#client.rooms.get(this.#room.name)
     return room !== this.#room && room?.isHidden === false ? room : undefined
@@ -204,7 +204,9 @@ export class Meeting {
 
   /** Holds back each member's arrival from the room until one of us wants a link to the other. */
   #filter(room: RoomListener, selection: MemberSelection): RoomListener {
+    // The feature gets no more calls once the meeting is over.
     const feature = () => (this.#isOver ? undefined : selection)
+
     const consider = (member: KnownMember) => {
       room.described(member) // This checks the member's user before the feature sees it.
       this.#verdicts.set(member, feature()?.accept(member) ?? Promise.resolve(false))

@@ -21,6 +21,8 @@ export interface Resource<Events extends HandleEvents> extends Shared<Events> {
   timeoutError?: (timeoutMs: number | undefined) => Error
 }
 
+type Settings = Readonly<Record<string, unknown>>
+
 export interface Opening<Events extends HandleEvents, Thing, Api> {
   /** Names the thing in error messages, as in "the topic 'news'". */
   readonly title: string
@@ -32,7 +34,7 @@ export interface Opening<Events extends HandleEvents, Thing, Api> {
    * Options that belong to the thing rather than to a handle. Those that are not undefined must
    * equal the ones it was created with.
    */
-  readonly settings?: Readonly<Record<string, unknown>>
+  readonly settings?: Settings
   /** A handle whose closing also closes the new one, such as the room of an agreement. */
   readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
   /**
@@ -44,12 +46,13 @@ export interface Opening<Events extends HandleEvents, Thing, Api> {
   api(thing: Thing, handle: OpenHandle<Events>): Api | Promise<Api>
 }
 
-interface Entry {
+/** A thing that is open or being opened, and that later calls with the same key share. */
+interface OpenThing {
   readonly resource: Pick<
     Resource<HandleEvents>,
     'state' | 'released' | 'closed' | 'end' | 'timeoutError'
   >
-  readonly settings: Readonly<Record<string, unknown>>
+  readonly settings: Settings
   thing?: Promise<unknown>
 }
 
@@ -69,30 +72,29 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   opening: Opening<Events, Thing, Api>,
 ): Promise<Api & HandleOf<Events>> {
   const { title, limits, parent, settings = {} } = opening
-  const entries = entriesOf(host)
+  const openThings = getOpenThings(host)
   const keyFound = Promise.resolve(opening.key)
   keyFound.catch(() => {}) // It is awaited below, unless the call has already failed.
 
-  let entry: Entry | undefined
+  let entry: OpenThing | undefined
   const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
     const key = await keyFound
-    while (entries.get(key)?.resource.released) {
-      await entries.get(key)?.resource.released
+
+    // A thing that is closing must have released its resources before it is opened again.
+    while (openThings.get(key)?.resource.released) {
+      await openThings.get(key)?.resource.released
     }
 
     ended.throwIfAborted()
 
-    const known = entries.get(key)?.resource.state === 'closed' ? undefined : entries.get(key)
-    for (const [name, value] of Object.entries(settings)) {
-      if (known && value !== undefined && value !== known.settings[name]) {
-        throw new TypeError(
-          `${title} is already open with another \`${name}\`; pass the same one each time`,
-        )
-      }
+    const previous = openThings.get(key)
+    const shared = previous?.resource.state === 'closed' ? undefined : previous
+    if (shared !== undefined) {
+      checkSameSettings(title, settings, shared.settings)
     }
 
-    entry = known ?? { resource: newResource(opening, entries, key), settings }
-    entries.set(key, entry)
+    entry = shared ?? { resource: createResource(opening, openThings, key), settings }
+    openThings.set(key, entry)
 
     const resource = entry.resource as Resource<Events>
     const handle = new OpenHandle(resource)
@@ -100,20 +102,25 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
       signal: handle.signal,
     })
+
     entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
       opening.create(resource),
     )
 
     try {
-      return handle.expose(await opening.api((await entry.thing) as Thing, handle))
+      const thing = (await entry.thing) as Thing
+      const api = await opening.api(thing, handle)
+      return handle.expose(api)
     } catch (error) {
-      await entry.thing.catch((failure) => void resource.end(failure))
+      await entry.thing.catch((failure) => {
+        void resource.end(failure)
+      })
       const hasFailed = resource.released !== undefined
       await handle.close()
 
       // The first caller may have failed for a reason of its own, such as a used invitation, so we
       // try again with our arguments.
-      if (known && hasFailed) {
+      if (shared !== undefined && hasFailed) {
         return open(ended)
       }
 
@@ -123,6 +130,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
 
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
   const late = () => entry?.resource.timeoutError?.(limits.timeoutMs)
+
   return within(
     `opening ${title}`,
     { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, late },
@@ -130,9 +138,19 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   )
 }
 
-function newResource<Events extends HandleEvents>(
+function checkSameSettings(title: string, requested: Settings, existing: Settings): void {
+  for (const [name, value] of Object.entries(requested)) {
+    if (value !== undefined && value !== existing[name]) {
+      throw new TypeError(
+        `${title} is already open with another \`${name}\`; pass the same one each time`,
+      )
+    }
+  }
+}
+
+function createResource<Events extends HandleEvents>(
   { title, events }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
-  entries: Map<string, Entry>,
+  openThings: Map<string, OpenThing>,
   key: string,
 ): Resource<Events> {
   const closing = new AbortController()
@@ -141,8 +159,8 @@ function newResource<Events extends HandleEvents>(
     try {
       await resource.onEnd?.(error)
     } finally {
-      if (entries.get(key)?.resource === resource) {
-        entries.delete(key)
+      if (openThings.get(key)?.resource === resource) {
+        openThings.delete(key)
       }
     }
   }
@@ -153,12 +171,13 @@ function newResource<Events extends HandleEvents>(
   return resource
 }
 
-const entriesOf = oncePer((host: FeatureHost) => {
-  const entries = new Map<string, Entry>()
-  const endAll = () =>
-    Promise.all([...entries.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
+const getOpenThings = oncePer((host: FeatureHost) => {
+  const openThings = new Map<string, OpenThing>()
+  const endAll = () => Promise.all([...openThings.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
+
+  // The things end as soon as the client starts closing, and the client waits until they have.
   host.signal.addEventListener('abort', endAll)
   host.onClose(endAll)
 
-  return entries
+  return openThings
 })

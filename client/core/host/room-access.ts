@@ -72,14 +72,12 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
     requireSend: () =>
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.refilter(isExcluded),
-    emitFrom: (member, emit) =>
-      view &&
-      admitContent(
-        view,
-        member,
-        (peer) => emit(view.shared, peer),
-        () => client.dropped('not-allowed'),
-      ),
+    emitFrom: (member, emit) => {
+      if (view !== undefined) {
+        const refuse = () => client.dropped('not-allowed')
+        admitContent(view, member, (peer) => emit(view.shared, peer), refuse)
+      }
+    },
     emitAbout: (member, emit) =>
       view?.admit({
         from: member,
