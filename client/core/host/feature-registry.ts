@@ -132,7 +132,11 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   #createHost(name: string): FeatureHost {
-    const feature: RegisteredFeature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
+    const feature: RegisteredFeature = {
+      peerHandlers: [],
+      messageHandlers: [],
+      readStatus: () => undefined,
+    }
     this.#features.set(name, feature)
 
     const client = this.#client

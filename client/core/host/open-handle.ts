@@ -173,7 +173,10 @@ function createResource<Events extends HandleEvents>(
 
 const getOpenThings = oncePer((host: FeatureHost) => {
   const openThings = new Map<string, OpenThing>()
-  const endAll = () => Promise.all([...openThings.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
+  const endAll = () =>
+    Promise.all(
+      [...openThings.values()].map(({ resource }) => resource.end(host.signal.reason.cause)),
+    )
 
   // The things end as soon as the client starts closing, and the client waits until they have.
   host.signal.addEventListener('abort', endAll)
