@@ -7,7 +7,6 @@ import { edgeUrl, getEdges } from '../core/internals.ts'
 /**
  * Returns the edges at which other peers can reach this client. An edge whose URL has a path is
  * omitted, because peers exchange only origins.
- * @hidden
  */
 export function ownEdges(host: FeatureHost): readonly string[] {
   const edges = [host.edge, ...getEdges(host).configured]

@@ -136,7 +136,8 @@ export class Unaddressed {
     }
 
     if (error instanceof WaypostError) {
-      return { code: error.code, message: error.message, hint: error.hint }
+      const { code, reason, message, hint } = error
+      return { code, reason, message, hint }
     }
 
     host.report.failure('looking up a user')(error)

@@ -91,7 +91,7 @@ export class Finder {
     this.#introductions = new Introductions(connector, tag, {
       accepts: (id) => this.#accepts(id),
       isFound: (endpoint) => this.#isFound(endpoint),
-      introduced: (endpoint, source) => this.#consider(endpoint, source, nowMs() + VERIFY_MS),
+      introduced: (endpoint, source) => this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
 
     const isWanted = (endpoint: Endpoint) =>
@@ -99,18 +99,14 @@ export class Finder {
     const dialler = new Dialler({ isWanted, random: Math.random })
     this.#dialler = new MachineRunner(dialler, (effect) => this.#perform(effect))
 
-    const { mdns = true, dht, dns, list, sources = [] } = options
-    const onAddresses = (addresses: readonly string[]) =>
-      this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses })
-    this.#mdns = mdns && listener ? new Mdns(tagText, listener.port, onAddresses) : undefined
-    this.#sources = [
-      list && { name: 'list', find: async () => list },
-      this.#mdns,
-      dns !== undefined && dnsSource(dns),
-      dht && dhtSource(waypost, connector, tagText),
-      ...sources,
-    ].filter((source) => typeof source === 'object')
+    const { mdns = true } = options
+    if (mdns && listener !== undefined) {
+      this.#mdns = new Mdns(tagText, listener.port, (addresses) =>
+        this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses }),
+      )
+    }
 
+    this.#sources = this.#chooseSources(waypost, connector)
     this.#timers = [
       setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
       setInterval(() => this.#retry(), REDIAL_MS),
@@ -158,6 +154,29 @@ export class Finder {
 
   // ---- sources ----------------------------------------------------------------------------------
 
+  #chooseSources(waypost: Waypost, connector: NodeConnector): PeerSource[] {
+    const { list, dns, dht, sources: custom = [] } = this.#options
+    const sources: PeerSource[] = []
+
+    if (list !== undefined) {
+      sources.push({ name: 'list', find: async () => list })
+    }
+
+    if (this.#mdns !== undefined) {
+      sources.push(this.#mdns)
+    }
+
+    if (dns !== undefined) {
+      sources.push(dnsSource(dns))
+    }
+
+    if (dht) {
+      sources.push(dhtSource(waypost, connector, this.#key.tagText))
+    }
+
+    return [...sources, ...custom]
+  }
+
   #poll(): void {
     if (this.#options.edge !== false) {
       this.#room ??= this.#joinRoom()
@@ -172,6 +191,7 @@ export class Finder {
   async #pollSource(source: PeerSource): Promise<void> {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
+      // The first query must not fail before the application has had time to add its listeners.
       const addresses = await Promise.resolve().then(() => source.find({ signal }))
       if (!Array.isArray(addresses)) {
         throw new TypeError('find() must resolve to a list of addresses')
@@ -181,7 +201,7 @@ export class Finder {
         this.#dialler.dispatch({ kind: 'reported', source: source.name, addresses })
       }
     } catch (error) {
-      this.#problem(error, source.name)
+      this.#reportProblem(error, source.name)
     }
   }
 
@@ -194,7 +214,7 @@ export class Finder {
         }
 
         room.connect(member)
-        this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
+        this.#addCandidate(member, 'edge', Number.POSITIVE_INFINITY)
         return true
       },
       memberLeft: ({ connectionId }) => {
@@ -209,7 +229,7 @@ export class Finder {
           }
         }
 
-        this.#problem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
+        this.#reportProblem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
       },
     })
 
@@ -234,14 +254,14 @@ export class Finder {
 
       case 'invalidAddress': {
         const problem = `${JSON.stringify(effect.text)} is not a valid address; use host:port or id@host:port`
-        return this.#problem(new TypeError(problem), effect.source)
+        return this.#reportProblem(new TypeError(problem), effect.source)
       }
 
       case 'unreachable': {
         const { attempt, cause } = effect
         const { message, code } = cause as NodeJS.ErrnoException
         const error = new Error(`${addressText(attempt.address)}: ${message || code}`, { cause })
-        return this.#problem(error, attempt.source)
+        return this.#reportProblem(error, attempt.source)
       }
     }
   }
@@ -255,14 +275,13 @@ export class Finder {
     }
   }
 
-  #problem(error: unknown, source: string): void {
+  #reportProblem(error: unknown, source: string): void {
     if (this.#closing.signal.aborted) {
       return
     }
 
-    this.#listeners.emit('problem', error instanceof Error ? error : new Error(String(error)), {
-      source,
-    })
+    const problem = error instanceof Error ? error : new Error(String(error))
+    this.#listeners.emit('problem', problem, { source })
   }
 
   // ---- proofs -----------------------------------------------------------------------------------
@@ -277,7 +296,7 @@ export class Finder {
     try {
       return this.#options.accept === undefined || this.#options.accept(id) === true
     } catch (error) {
-      this.#problem(error, 'accept')
+      this.#reportProblem(error, 'accept')
       return false
     }
   }
@@ -286,7 +305,7 @@ export class Finder {
     return this.#found.get(connectionId)?.id === id
   }
 
-  #consider({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
+  #addCandidate({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
     const endpoint = { id, connectionId }
     const known = this.#candidates.get(connectionId)
     if (known === undefined || known.untilMs <= untilMs) {
@@ -317,16 +336,15 @@ export class Finder {
       this.#sendProof(endpoint, REQUEST)
     }
 
+    // A link that breaks and comes back needs the proof again.
     if (candidate !== undefined) {
       candidate.isProofSent = isReachable
     }
 
-    if (isReachable || found === undefined) {
-      return
+    if (!isReachable && found !== undefined) {
+      this.#found.delete(connectionId)
+      this.#listeners.emit('leave', found)
     }
-
-    this.#found.delete(connectionId)
-    this.#listeners.emit('leave', found)
   }
 
   #sendProof(to: Endpoint, kind: number): void {
@@ -340,29 +358,30 @@ export class Finder {
   }
 
   #receive(from: Endpoint, message: Uint8Array): void {
-    if (!equalBytes(message.subarray(0, KEY_BYTES), this.#key.tag)) {
+    const tag = message.subarray(0, KEY_BYTES)
+    const kind = message[KEY_BYTES]
+    const proof = message.subarray(KEY_BYTES + 1)
+    if (!equalBytes(tag, this.#key.tag)) {
       return
     }
 
-    const isProof = this.#key.isProof(message.subarray(KEY_BYTES + 1), from, this.#host.self)
+    const isProof = this.#key.isProof(proof, from, this.#host.self)
     if (!isProof || !(this.#isFound(from) || this.#accepts(from.id))) {
       return this.#host.report.dropped('not-a-member')
     }
 
-    if (message[KEY_BYTES] === REQUEST) {
+    if (kind === REQUEST) {
       this.#sendProof(from, REPLY)
     }
 
-    if (this.#isFound(from) || !getLinks(this.#host).find(from)?.isReachable) {
-      return
+    if (!this.#isFound(from) && getLinks(this.#host).find(from)?.isReachable) {
+      this.#addPeer(from)
     }
+  }
 
-    const { id, connectionId } = from
-    const peer = {
-      id,
-      connectionId,
-      source: this.#candidates.get(connectionId)?.source ?? 'incoming',
-    }
+  #addPeer({ id, connectionId }: Endpoint): void {
+    const source = this.#candidates.get(connectionId)?.source ?? 'incoming'
+    const peer = { id, connectionId, source }
 
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)

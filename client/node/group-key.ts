@@ -1,5 +1,5 @@
-// The key that a finder derives from its group's name. Sources see only a tag that is derived from
-// the key, while peers prove that they hold the key itself.
+// The key that `findPeers` derives from a group's name. Sources see only a tag derived from it,
+// while peers prove to each other that they hold the key itself.
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { Endpoint } from '../core/index.ts'

@@ -1,4 +1,4 @@
-// The sources with which a finder looks for peers in DNS and in the DHT.
+// The sources through which `findPeers` gets addresses from DNS and from the DHT.
 
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
@@ -24,20 +24,17 @@ export function dnsSource(domain: string): PeerSource {
       dns.resolveSrv(`_waypost._tcp.${domain}`),
     ])
     if (texts.status === 'rejected' && services.status === 'rejected') {
-      throw new Error(
-        `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`,
-        {
-          cause: texts.reason,
-        },
-      )
+      const problem = `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`
+      throw new Error(problem, { cause: texts.reason })
     }
 
-    return [
-      ...itemsIfFulfilled(texts).flatMap(
-        (parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? [],
-      ),
-      ...itemsIfFulfilled(services).map(({ name, port }) => `${name}:${port}`),
-    ]
+    // DNS splits a long text into parts.
+    const fromTexts = fulfilledItems(texts)
+      .map((parts) => parts.join(''))
+      .flatMap((text) => /^waypost=(.*)/.exec(text)?.[1] ?? [])
+    const fromServices = fulfilledItems(services).map(({ name, port }) => `${name}:${port}`)
+
+    return [...fromTexts, ...fromServices]
   }
 
   return { name: 'dns', find }
@@ -51,6 +48,7 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
   const dht = dhtOf(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }
+
   const publish = async (signal: AbortSignal) => {
     await connector.publicHost.refresh()
 
@@ -67,25 +65,29 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
   const resolveAddresses = async (peer: string, signal: AbortSignal) => {
     const { value } = await dht.resolve(peer, name, { signal })
     const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
-    return addresses.flatMap((address) => {
-      const isUsable = address !== undefined && !address.id && mayDial(address)
-      return isUsable ? `${peer}@${addressText(address)}` : []
-    })
+
+    // A peer may publish only its own addresses, so we add its id ourselves.
+    return addresses
+      .filter((address) => address !== undefined)
+      .filter((address) => address.id === undefined && mayDial(address))
+      .map((address) => `${peer}@${addressText(address)}`)
   }
 
   const find = async ({ signal }: { readonly signal: AbortSignal }) => {
     await publish(signal)
-    const others = (await dht.discover(name, { signal })).filter(({ peer }) => peer !== waypost.id)
+
+    const registered = await dht.discover(name, { signal })
+    const others = registered.filter(({ peer }) => peer !== waypost.id)
     const answers = await Promise.allSettled(
       others.map(({ peer }) => resolveAddresses(peer, signal)),
     )
 
-    return answers.flatMap(itemsIfFulfilled)
+    return answers.flatMap(fulfilledItems)
   }
 
   return { name: 'dht', find }
 }
 
-function itemsIfFulfilled<Item>(result: PromiseSettledResult<Item[]>): Item[] {
+function fulfilledItems<Item>(result: PromiseSettledResult<Item[]>): Item[] {
   return result.status === 'fulfilled' ? result.value : []
 }

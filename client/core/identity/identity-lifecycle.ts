@@ -8,6 +8,7 @@
 // into it.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { openTabChannel } from '../base/platform.ts'
@@ -86,8 +87,7 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
 
 export const signedOut = () =>
   new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
-export const replaced = () =>
-  new WaypostError('identity-replaced', 'this identity has been replaced')
+export const replaced = () => identityError('identity-replaced', 'this identity has been replaced')
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits

@@ -12,6 +12,7 @@ import type * as Y from 'yjs'
 import type { getFeatureHost } from '../../../client/core/index.ts'
 import type { getEdges } from '../../../client/core/internals.ts'
 import type * as Tokens from '../../../client/create-token.ts'
+import type { moveDocuments } from '../../../client/document-mover.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
 import type * as DocumentUrls from '../../../client/documents/document-url.ts'
@@ -24,9 +25,11 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
+import type { runReplacement } from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
@@ -51,6 +54,8 @@ const ENTRY = `
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
   export * from './client/users.ts'
+  export { moveDocuments } from './client/document-mover.ts'
+  export { runReplacement } from './client/users/api.ts'
   export { getFeatureHost } from './client/core/index.ts'
   export { getEdges } from './client/core/internals.ts'
   export { usersOf } from './client/users/index.ts'
@@ -60,6 +65,7 @@ const ENTRY = `
   export * from './client/documents/document-url.ts'
   export * as Y from 'yjs'
   export { worker }
+  ${ALLOW_LIMIT_OVERRIDES}
   export const objects = Object.fromEntries(
     withCore(features)
       .flatMap((feature) => Object.entries(feature.objects ?? {}))
@@ -73,6 +79,8 @@ interface Internals {
   readonly getFeatureHost: typeof getFeatureHost
   readonly getEdges: typeof getEdges
   readonly usersOf: typeof usersOf
+  readonly moveDocuments: typeof moveDocuments
+  readonly runReplacement: typeof runReplacement
   readonly OpenDocuments: typeof OpenDocuments
   readonly syncClosedDocuments: typeof syncClosedDocuments
 }
@@ -322,7 +330,7 @@ export class Tab {
   /** Lets time pass until the client has closed, and resolves to the code of its error. */
   async closeCode(): Promise<string | undefined> {
     const error = await this.run(() => this.#closed)
-    return error?.code
+    return error?.reason ?? error?.code
   }
 
   /** Closes the client properly, and then the tab. */
@@ -346,7 +354,7 @@ export class Tab {
   }
 }
 
-/** Resolves to the code of the simulated product's error, or to 'none' if the call succeeds. */
+/** Resolves to the reason or else the code of the call's error, or to 'none' if it succeeds. */
 export async function errorCode(call: Promise<unknown>): Promise<string> {
   try {
     await call
@@ -356,7 +364,8 @@ export async function errorCode(call: Promise<unknown>): Promise<string> {
       throw error
     }
 
-    return (error as WaypostError).code
+    const { reason, code } = error as WaypostError
+    return reason ?? code
   }
 }
 

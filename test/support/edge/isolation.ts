@@ -4,6 +4,9 @@
 import { reset } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterAll, vi } from 'vitest'
+import { allowLimitOverrides } from '../limit-overrides.ts'
+
+allowLimitOverrides()
 
 const bindings = env as unknown as Record<string, unknown>
 const before = { ...bindings }
