@@ -5,13 +5,13 @@ import type { Resources } from '../support/released.ts'
 
 export const LINK: Resources = [
   'bytesInFlight',
-  '#owed',
-  { '#held.*': ['bytes'] },
+  '#pendingAcks',
+  { '#unread.*': ['bytes'] },
   { '#sending.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
   { '#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
 ]
 
-export const STREAMS: Resources = ['#streams', '#mine', '#unsettled', '#unsettledBytes', 'wakeAtMs']
+export const STREAMS: Resources = ['#streams', '#localCount', '#unsettled', '#unsettledBytes', 'wakeAtMs']
 
 export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
 
@@ -26,7 +26,7 @@ export const ROOM_OUTBOX: Resources = [
   '#deadlines',
   '#appends',
   '#appendBytes',
-  { '#streams.*': ['kept'] },
+  { '#streams.*': ['retained'] },
   { '#members.*': ['pendingBytes'] },
 ]
 
@@ -52,7 +52,7 @@ const ROOM_DELIVERY: Resources = [
 
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
-  { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
+  { '#link': ['bytesInFlight', { '#unread.*': ['bytes'] }] },
   { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
 ]
 

@@ -73,7 +73,7 @@ function roomLinks(
       return [{ peer, address: member.address, via, roundTripMs, ...qualityOf(link) }]
     }),
     sendToEdge: (bytes) => {
-      machine.outgoing.push(encodeFeatureMessage({ feature, bytes }), true)
+      machine.outgoing.pushUrgent(encodeFeatureMessage({ feature, bytes }))
       connection.dispatch({ kind: 'endOfTurn' })
     },
   }

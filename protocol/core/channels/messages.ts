@@ -94,9 +94,11 @@ function wireValues(body: MessageBody): readonly unknown[] {
 
 /** Returns undefined if the bytes are not a valid message. */
 export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) | undefined {
-  const all = unlessMalformed(() => decodeCbor(bytes)) ?? []
-  const position = readPosition(all[0])
-  const [room, ...values] = position === undefined ? all : all.slice(1)
+  const decoded = unlessMalformed(() => decodeCbor(bytes)) ?? []
+
+  // The position is optional, and comes first.
+  const position = readPosition(decoded[0])
+  const [room, ...values] = position === undefined ? decoded : decoded.slice(1)
 
   const body = readBody(values)
   if (typeof room !== 'string' || body === undefined) {
@@ -106,6 +108,7 @@ export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) 
   return { room, position, ...body }
 }
 
+/** The inverse of `wireValues`. The type of the first value shows which kind of message it is. */
 function readBody(values: readonly unknown[]): MessageBody | undefined {
   const [first, second] = values
 
@@ -144,9 +147,11 @@ function readContent(values: readonly unknown[]): ContentMessage | undefined {
     return { kind: 'message', ...content }
   }
 
-  return typeof requestNumber === 'number'
-    ? { kind: 'request', ...content, requestNumber }
-    : undefined
+  if (typeof requestNumber === 'number') {
+    return { kind: 'request', ...content, requestNumber }
+  }
+
+  return undefined
 }
 
 // ---- message ids --------------------------------------------------------------------------------

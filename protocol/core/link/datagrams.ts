@@ -1,9 +1,11 @@
-// The datagrams of a direct path. Each is sent once, unless a feature supplies a repeater for
-// forward error correction. A peer without one ignores the copies.
+// The format of datagrams on a direct path. Datagrams are unreliable, and normally sent once. A
+// feature can supply a *repeater*, which sends extra copies as forward error correction. A peer
+// without a repeater ignores those copies.
 
 import * as t from '../base/basic-codecs.ts'
 
 const numbered = { number: t.u32, data: t.rest }
+
 /**
  * The contents of a `linkDatagram` frame on a direct path. A `report` asks for this number of
  * copies from now on.
@@ -15,12 +17,10 @@ export const DATAGRAM = t.union({
 })
 export type Datagram = t.Infer<typeof DATAGRAM>
 
-/**
- * `data` is for the application, and is undefined for a duplicate, a report or malformed bytes.
- * `report` must be sent back reliably.
- */
-export type Unpacked = {
+export interface Unpacked {
+  /** The application's data. Undefined for a duplicate, a report or malformed bytes. */
   readonly data?: Uint8Array | undefined
+  /** A report that must be sent back to the peer reliably. */
   readonly report?: Uint8Array | undefined
 }
 
@@ -33,9 +33,13 @@ export interface Repeater {
 
 export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): Unpacked {
   const datagram = t.tryDecode(DATAGRAM, bytes)
-  if (datagram !== undefined && repeater !== undefined) {
+  if (datagram === undefined) {
+    return {}
+  }
+
+  if (repeater !== undefined) {
     return repeater.receive(datagram)
   }
 
-  return datagram?.kind === 'original' ? datagram : {}
+  return datagram.kind === 'original' ? datagram : {}
 }

@@ -8,29 +8,35 @@ import type { Repeater } from './datagrams.ts'
  * WebSocket message. Large fragments are cheaper, because the edge's cost is mostly per message.
  */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
+
 /**
  * Maximum size of an application message. Both peers hold the whole message in memory, so larger
  * data needs a stream. Sending a larger message fails with `too-large`.
  */
 export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
+
 /**
  * Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip
  * time of 80 ms.
  */
 export const LINK_WINDOW_BYTES = 2 * MIB
+
 /**
  * Number of extra bytes that each fragment and each unread message counts against the window, to
  * account for the memory that tracks it. A window therefore holds at most 32,768 fragments or
  * messages.
  */
 export const LINK_OVERHEAD_BYTES = 64
+
 /** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
+
 /**
  * Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still
  * unacknowledged after this time.
  */
 export const LINK_TTL_MS = 300_000
+
 /**
  * The limits that an application can change with `configure()`, which documents and validates them.
  */
@@ -44,22 +50,26 @@ export interface LinkSettings {
   /** Creates the error correction of a direct path. Without it, datagrams are sent once. */
   readonly repeater?: (() => Repeater) | undefined
 }
+
 /**
  * The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and
  * doubles each time it expires.
  */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
+
 /**
  * How long a link and its messages wait for a peer that has left every room, since the peer may
  * join again. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
+
 /**
  * How long a message from an unknown peer waits for the roster to show that peer. After that, the
  * message is rejected.
  */
 export const STRANGER_WAITS_MS = 5_000
+
 /** Maximum number of ended links for which we remember where a new link has to continue. */
 export const ENDED_LINKS_MAX = 1_000
 

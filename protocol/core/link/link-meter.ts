@@ -63,26 +63,34 @@ export class LinkMeter {
       return
     }
 
-    const before = this.#reliability ?? 0
-    const weight = 1 / Math.min(++this.#messages, RELIABILITY_MESSAGES)
-    this.#reliability = before + weight * (Number(outcome !== 'failed') - before)
+    this.#updateReliability(outcome === 'failed' ? 0 : 1)
 
-    if (outcome === 'failed') {
-      return
+    if (outcome !== 'failed') {
+      this.#updateBandwidth(outcome, bytes, nowMs)
     }
+  }
 
+  /** This is the plain mean of the first messages, and becomes a moving average after that. */
+  #updateReliability(sample: number): void {
+    this.#messages++
+
+    const weight = 1 / Math.min(this.#messages, RELIABILITY_MESSAGES)
+    const previous = this.#reliability ?? 0
+    this.#reliability = previous + weight * (sample - previous)
+  }
+
+  #updateBandwidth(via: Via, bytes: number, nowMs: number): void {
     this.#interval.bytes += bytes
 
-    const { sinceMs, peakBytes, bytes: acknowledged } = this.#interval
-    if (this.#pendingBytes > 0 && nowMs - sinceMs < INTERVAL_MS) {
+    const { sinceMs, peakBytes, bytes: acknowledgedBytes } = this.#interval
+    const elapsedMs = nowMs - sinceMs
+    if (this.#pendingBytes > 0 && elapsedMs < INTERVAL_MS) {
       return
     }
 
     if (peakBytes >= BACKLOG_BYTES) {
-      this.#kbps[outcome] = smoothed(
-        this.#kbps[outcome],
-        (8 * acknowledged) / Math.max(1, nowMs - sinceMs),
-      )
+      const sampleKbps = (8 * acknowledgedBytes) / Math.max(1, elapsedMs)
+      this.#kbps[via] = smoothed(this.#kbps[via], sampleKbps)
     }
 
     this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: this.#pendingBytes }

@@ -1,11 +1,12 @@
 // A link connects two endpoints. It delivers each message exactly once and in order, over whichever
 // path works: a direct connection or the relay.
 //
-// Each lane is a small reliable transport of its own. sender.ts splits messages into numbered
-// fragments and keeps them until they are acknowledged, and receiver.ts reorders and reassembles
-// them. Because this happens above the paths, the link can switch paths at any time and simply
-// resend what is unacknowledged. path-health.ts decides which path to use. README.md has the
-// details.
+// Messages travel on *lanes*, and each lane is a small reliable transport of its own. sender.ts
+// splits messages into numbered fragments and retains them until they are acknowledged, and
+// receiver.ts reorders and reassembles them. Because this happens above the paths, the link can
+// switch paths at any time and simply resend what is unacknowledged. path-health.ts decides which
+// path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from 0
+// again. README.md has the details.
 //
 // Invariants
 // 1. A message is delivered at most once per epoch, in the order of its lane.
@@ -28,7 +29,6 @@ import {
   type LinkFrame,
   tryDecode,
 } from '../wire/frames.ts'
-import type { Unpacked } from './datagrams.ts'
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
@@ -57,7 +57,7 @@ const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
  */
 export type ChannelName = 'control' | 'bulk' | 'gossip'
 
-const CHANNEL_OF = {
+const CHANNEL_BY_LANE = {
   replies: 'control',
   control: 'control',
   streams: 'bulk',
@@ -168,7 +168,8 @@ export interface LinkOptions {
 
 const LANES = Object.keys(LANE) as readonly Lane[]
 
-interface Receiving {
+/** What we have received in the peer's current epoch. */
+interface ReceivingEpoch {
   readonly epoch: number
   readonly lanes: Partial<Record<Lane, ReceivingLane | undefined>>
 }
@@ -190,18 +191,18 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** Lanes are created on first use, because most links in a large room never send anything. */
   readonly #sending: Partial<Record<Lane, SendingLane>> = {}
   readonly #settings: PrioritySettings | undefined
-  #receiving: Receiving | undefined
-  readonly #held = perLane((): UnreadBytes => ({ bytes: 0 }))
+  #receiving: ReceivingEpoch | undefined
+  readonly #unread = perLane((): UnreadBytes => ({ bytes: 0 }))
   /** Undefined until there is a direct path. */
   #direct: PathHealth | undefined
-  #relayUp = false
+  #isRelayUp = false
   #relayRoundTripMs: number | undefined
   #path: PathName | undefined
   /** The lanes with a pending acknowledgement, each with the path on which to send it. */
-  readonly #owed = new Map<Lane, PathName>()
+  readonly #pendingAcks = new Map<Lane, PathName>()
   readonly #acknowledgedAtMs = perLane(() => 0)
   /** The window that we last advertised to the peer for each lane. */
-  readonly #advertised = perLane(() => LINK_WINDOW_BYTES)
+  readonly #advertisedWindow = perLane(() => LINK_WINDOW_BYTES)
   #effects: LinkEffect[] = []
 
   /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
@@ -209,18 +210,23 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#settings = settings
     this.#epoch = epoch
     this.#needsVerdicts = needsVerdicts
-    this.#receiving = resumeAt && {
-      epoch: resumeAt.epoch,
-      lanes: perLane((lane) => {
+
+    if (resumeAt !== undefined) {
+      const lanes = perLane((lane) => {
         const position = resumeAt.lanes[lane]
-        return position && new ReceivingLane(position, this.#held[lane], this.#hasVerdicts(lane))
-      }),
+        return position && this.#createReceivingLane(lane, position)
+      })
+      this.#receiving = { epoch: resumeAt.epoch, lanes }
     }
   }
 
   get readPosition(): ReadPosition | undefined {
-    const { epoch = 0, lanes } = this.#receiving ?? {}
-    return lanes && { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
+    if (this.#receiving === undefined) {
+      return undefined
+    }
+
+    const { epoch, lanes } = this.#receiving
+    return { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
   }
 
   /** While this is true, `readPosition` omits a message that the host may still accept. */
@@ -266,8 +272,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       times.push(this.#sending[lane]?.nextDeadlineMs())
       times.push(this.#sending[lane]?.resendAtMs)
 
-      if (this.#owed.has(lane)) {
-        times.push(this.#acknowledgedAtMs[lane] + spacingOf(lane))
+      if (this.#pendingAcks.has(lane)) {
+        times.push(this.#acknowledgedAtMs[lane] + ackSpacingMs(lane))
       }
     }
 
@@ -279,25 +285,15 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#effects = []
     this.#expectsVerdict = false
     this.#receive(input, nowMs)
-    this.#settle(nowMs)
+    this.#advance(nowMs)
 
     return this.#effects
   }
 
   #receive(input: LinkInput, nowMs: number): void {
     switch (input.kind) {
-      case 'send': {
-        const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
-        return this.#sendingOn(lane).push({
-          token,
-          data,
-          deadlineMs,
-          gate,
-          priority,
-          cut: 0,
-          expired: false,
-        })
-      }
+      case 'send':
+        return this.#enqueue(input)
 
       case 'cancel':
         for (const lane of LANES) {
@@ -306,62 +302,25 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return
 
       case 'datagram':
-        if (this.#path === undefined) {
-          return
-        }
-
-        for (const data of (this.#path === 'webrtc' && this.#direct?.pack(input.data, nowMs)) || [
-          input.data,
-        ]) {
-          this.#transmit(this.#path, 'gossip', { kind: 'linkDatagram', data }, nowMs)
-        }
-
-        return
+        return this.#sendDatagram(input.data, nowMs)
 
       case 'frame':
-        return this.#frame(input.path, input.bytes, nowMs)
+        return this.#receiveFrame(input.path, input.bytes, nowMs)
 
       case 'pathUp':
-        if (input.path === 'relay') {
-          this.#relayUp = true
-          for (const lane of LANES) {
-            this.#sending[lane]?.measured(input.roundTripMs)
-          }
-        } else {
-          this.#direct = input.health
-          this.#direct.opened(nowMs)
-        }
-
-        return
+        return this.#pathUp(input, nowMs)
 
       case 'pathDown':
-        if (input.path === 'relay') {
-          this.#relayUp = false
-        } else {
-          this.#direct?.closed()
-        }
-
-        return
+        return this.#pathDown(input.path)
 
       case 'verdict':
-        if (input.ticket.epoch !== this.#receiving?.epoch) {
-          return
-        }
-
-        this.#receiving.lanes[input.ticket.lane]?.decide(input.ticket.seq, input.rejection)
-        return this.#owe(input.ticket.lane, this.#owed.get(input.ticket.lane) ?? this.#path)
+        return this.#applyVerdict(input.ticket, input.rejection)
 
       case 'consumed':
         return this.#consumed(input.lane, input.bytes)
 
       case 'abandon':
-        for (const lane of LANES) {
-          for (const { token } of this.#sending[lane]?.abandon() ?? []) {
-            this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
-          }
-        }
-
-        return
+        return this.#abandon()
 
       case 'wake':
         return
@@ -369,12 +328,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /** Runs after every input to choose the path, expire messages, and send whatever is due. */
-  #settle(nowMs: number): void {
+  #advance(nowMs: number): void {
     if (this.#direct?.check(nowMs)) {
       this.#emit({ kind: 'directSilent' })
     }
 
-    for (const [path, token] of this.#direct?.pingsDue(this.#relayUp, nowMs) ?? []) {
+    for (const { path, token } of this.#direct?.pingsDue(this.#isRelayUp, nowMs) ?? []) {
       this.#transmit(path, 'control', { kind: 'linkPing', token })
     }
 
@@ -382,78 +341,61 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     for (const lane of LANES) {
       const sending = this.#sending[lane]
-      for (const { token } of sending?.expire(nowMs) ?? []) {
-        this.#emit({ kind: 'settled', token, outcome: 'timeout' })
-      }
-
       if (sending !== undefined) {
-        this.#pump(sending, nowMs)
+        for (const { token } of sending.expire(nowMs)) {
+          this.#emit({ kind: 'settled', token, outcome: 'timeout' })
+        }
+
+        this.#sendFragments(sending, nowMs)
       }
 
       if (!this.#expectsVerdict) {
-        this.#acknowledge(lane, nowMs)
+        this.#sendAckIfDue(lane, nowMs)
       }
+    }
+  }
+
+  // ---- paths ------------------------------------------------------------------------------------
+
+  #pathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
+    if (input.path === 'webrtc') {
+      this.#direct = input.health
+      this.#direct.opened(nowMs)
+      return
+    }
+
+    this.#isRelayUp = true
+    for (const lane of LANES) {
+      this.#sending[lane]?.measured(input.roundTripMs)
+    }
+  }
+
+  #pathDown(path: PathName): void {
+    if (path === 'relay') {
+      this.#isRelayUp = false
+    } else {
+      this.#direct?.closed()
     }
   }
 
   #choosePath(): void {
-    const relay = this.#relayUp ? 'relay' : undefined
+    const relay = this.#isRelayUp ? 'relay' : undefined
     const path = this.#direct?.choose(relay) ?? relay
     if (path !== this.#path) {
+      this.#path = path
       this.#emit({ kind: 'pathChanged', path })
     }
 
-    this.#path = path
-
     const isDirectAlive = this.#direct?.isAlive === true
     if (isDirectAlive !== this.#isDirectAlive) {
+      this.#isDirectAlive = isDirectAlive
       this.#emit({ kind: 'directChanged' })
     }
-
-    this.#isDirectAlive = isDirectAlive
   }
 
-  #pump(sending: SendingLane, nowMs: number): void {
-    const path =
-      sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs) ? 'webrtc' : this.#path
-    const moved = sending.moveTo(this.#epoch, path, this.windowBytesMax, nowMs)
+  // ---- frames from the peer ---------------------------------------------------------------------
 
-    if (path === undefined) {
-      return
-    }
-
-    this.#transmitAll(path, moved, nowMs)
-    const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
-    this.#transmitAll(
-      path,
-      sending.resend(this.#epoch, path, roundTripMs, this.windowBytesMax, nowMs),
-      nowMs,
-    )
-
-    if (sending.takeUnanswered() && path === 'relay') {
-      this.#emit({ kind: 'unanswered' })
-    }
-
-    for (;;) {
-      const frame = sending.next(this.#epoch, path, this.windowBytesMax, nowMs)
-      if (frame === undefined) {
-        return
-      }
-
-      this.#transmitAll(path, [frame], nowMs)
-
-      if (this.#relayUp && this.#direct) {
-        this.#transmitAll(
-          path === 'relay' ? 'webrtc' : 'relay',
-          this.#direct.copiesOf(sending, this.#epoch),
-        )
-      }
-    }
-  }
-
-  // ---- frames from the peer ------------------------------------------------------------------
-
-  #frame(path: PathName, bytes: Uint8Array, nowMs: number): void {
+  #receiveFrame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
     if (this.#direct?.received(path, frame, nowMs)) {
       this.#emit({ kind: 'directResponsive' })
@@ -461,36 +403,44 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     switch (frame?.kind) {
       case 'linkData':
-        return this.#data(frame, path)
+        return this.#receiveData(frame, path)
 
       case 'linkAck':
-        return this.#acknowledged(frame, path, nowMs)
+        return this.#receiveAck(frame, path, nowMs)
 
-      case 'linkDatagram': {
-        const { data, report }: Unpacked =
-          path === 'relay' ? frame : (this.#direct?.unpack(frame.data) ?? {})
-        if (report) {
-          this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
-        }
-
-        return data && this.#emit({ kind: 'deliverDatagram', data, via: path })
-      }
+      case 'linkDatagram':
+        return this.#receiveDatagram(frame, path)
 
       case 'linkPing':
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
 
       case 'linkPong':
-        return this.#measured(path, this.#direct?.ponged(path, frame.token, nowMs))
+        return this.#recordRoundTrip(path, this.#direct?.ponged(path, frame.token, nowMs))
+
+      case undefined:
+        return this.#emit({ kind: 'drop', reason: 'malformed' })
 
       default:
-        return this.#emit({
-          kind: 'drop',
-          reason: frame === undefined ? 'malformed' : 'unexpected',
-        })
+        return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
   }
 
-  #data(frame: LinkDataFrame, path: PathName): void {
+  #receiveDatagram(frame: FrameOf<'linkDatagram'>, path: PathName): void {
+    if (path === 'relay') {
+      return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
+    }
+
+    const { data, report } = this.#direct?.unpack(frame.data) ?? {}
+    if (report !== undefined) {
+      this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
+    }
+
+    if (data !== undefined) {
+      this.#emit({ kind: 'deliverDatagram', data, via: path })
+    }
+  }
+
+  #receiveData(frame: LinkDataFrame, path: PathName): void {
     if (frame.base > frame.seq) {
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
@@ -500,10 +450,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'drop', reason: 'stale' })
     }
 
-    const needsVerdicts = this.#hasVerdicts(frame.lane)
     const lane =
       receiving.lanes[frame.lane] ??
-      new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
+      this.#createReceivingLane(frame.lane, { next: frame.base, rejected: [] })
     receiving.lanes[frame.lane] = lane
 
     const { messages, drop } = lane.take(frame)
@@ -511,8 +460,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#emit({ kind: 'drop', reason: drop })
     }
 
-    this.#owe(frame.lane, path)
-    this.#expectsVerdict = needsVerdicts && messages.length > 0
+    this.#scheduleAck(frame.lane, path)
+    this.#expectsVerdict = this.#hasVerdicts(frame.lane) && messages.length > 0
 
     for (const { data, seq } of messages) {
       this.#emit({
@@ -525,6 +474,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
+  #createReceivingLane(lane: Lane, position: Acknowledgement): ReceivingLane {
+    return new ReceivingLane(position, this.#unread[lane], { needsVerdicts: this.#hasVerdicts(lane) })
+  }
+
   #hasVerdicts(lane: Lane): boolean {
     return this.#needsVerdicts && (lane === 'control' || lane === 'replies')
   }
@@ -532,36 +485,37 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /**
    * A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale.
    */
-  #receivingFor(epoch: number): Receiving | undefined {
+  #receivingFor(epoch: number): ReceivingEpoch | undefined {
     if (this.#receiving !== undefined && epoch < this.#receiving.epoch) {
       return undefined
     }
 
     if (this.#receiving?.epoch !== epoch) {
       this.#receiving = { epoch, lanes: {} }
-      this.#owed.clear() // These acknowledgements were for the old epoch.
+      this.#pendingAcks.clear() // These acknowledgements were for the old epoch.
     }
 
     return this.#receiving
   }
 
-  #acknowledged(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
+  #receiveAck(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
     if (frame.epoch !== this.#epoch) {
       return this.#emit({ kind: 'drop', reason: 'stale' })
     }
 
-    const sending = this.#sendingOn(frame.lane)
+    const sending = this.#sendingLane(frame.lane)
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) {
-      this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
+      const hasMoreInFlight = this.bytesInFlight > 0
+      this.#direct?.answered(path, nowMs, hasMoreInFlight)
     } else {
       this.#emit({ kind: 'drop', reason: drop })
     }
 
     // Round-trip times on the streams lane are ignored, because they mostly consist of time spent
     // behind other stream data.
-    if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control') {
-      this.#measured(roundTrip.via, roundTrip.ms)
+    if (roundTrip !== undefined && CHANNEL_BY_LANE[frame.lane] === 'control') {
+      this.#recordRoundTrip(roundTrip.via, roundTrip.ms)
     }
 
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
@@ -580,21 +534,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  /**
-   * Frees part of the receive window. If the window that we last advertised is below half of the
-   * maximum, we advertise the new size right away. If the advertised window is still large, the new
-   * size is sent with the next acknowledgement.
-   */
-  #consumed(lane: Lane, bytes: number): void {
-    const held = this.#held[lane]
-    held.bytes = Math.max(0, held.bytes - bytes - LINK_OVERHEAD_BYTES)
-
-    if (this.#advertised[lane] < LINK_WINDOW_BYTES / 2) {
-      this.#owe(lane, this.#path)
-    }
-  }
-
-  #measured(via: PathName, ms: number | undefined): void {
+  #recordRoundTrip(via: PathName, ms: number | undefined): void {
     if (ms === undefined) {
       return
     }
@@ -606,44 +546,61 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  // ---- sending -------------------------------------------------------------------------------
+  // ---- acknowledging ----------------------------------------------------------------------------
 
-  #sendingOn(lane: Lane): SendingLane {
-    this.#sending[lane] ??= new SendingLane(lane, this.#settings)
-    return this.#sending[lane]
+  #applyVerdict({ epoch, lane, seq }: Ticket, rejection: Rejection | undefined): void {
+    if (epoch !== this.#receiving?.epoch) {
+      return
+    }
+
+    this.#receiving.lanes[lane]?.decide(seq, rejection)
+    this.#scheduleAck(lane, this.#pendingAcks.get(lane) ?? this.#path)
   }
 
-  #owe(lane: Lane, path: PathName | undefined): void {
-    if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) {
-      this.#owed.set(lane, path)
+  /** Frees part of the receive window. */
+  #consumed(lane: Lane, bytes: number): void {
+    const unread = this.#unread[lane]
+    unread.bytes = Math.max(0, unread.bytes - bytes - LINK_OVERHEAD_BYTES)
+
+    // A sender that sees a small window may be blocked, so it cannot wait for the next data's
+    // acknowledgement to learn the new size.
+    if (this.#advertisedWindow[lane] < LINK_WINDOW_BYTES / 2) {
+      this.#scheduleAck(lane, this.#path)
     }
   }
 
-  #acknowledge(lane: Lane, nowMs: number): void {
-    const path = this.#owed.get(lane)
+  #scheduleAck(lane: Lane, path: PathName | undefined): void {
+    if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) {
+      this.#pendingAcks.set(lane, path)
+    }
+  }
+
+  #sendAckIfDue(lane: Lane, nowMs: number): void {
+    const path = this.#pendingAcks.get(lane)
     const receiving = this.#receiving
     const state = receiving?.lanes[lane]
     if (path === undefined || receiving === undefined || state === undefined) {
       return
     }
 
-    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < spacingOf(lane)
+    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ackSpacingMs(lane)
     if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) {
       return
     }
 
     state.unacknowledgedBytes = 0
-    this.#owed.delete(lane)
+    this.#pendingAcks.delete(lane)
     this.#acknowledgedAtMs[lane] = nowMs
 
-    const way = path === 'webrtc' ? this.#direct?.up : this.#relayUp
-    const to = way ? path : this.#path
+    // We answer on the path that the data took, unless that has closed in the meantime.
+    const isPathUp = path === 'webrtc' ? this.#direct?.up : this.#isRelayUp
+    const to = isPathUp ? path : this.#path
     if (to === undefined) {
       return
     }
 
     const { acknowledgement, windowBytes } = state
-    this.#advertised[lane] = windowBytes
+    this.#advertisedWindow[lane] = windowBytes
 
     // Acknowledgements always use the `control` channel, because on the `bulk` channel they would
     // wait behind our own stream data.
@@ -656,17 +613,94 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     })
   }
 
-  #transmitAll(path: PathName, frames: readonly LinkDataFrame[], nowMs?: number): void {
-    for (const frame of frames) {
-      this.#transmit(path, CHANNEL_OF[frame.lane], frame, nowMs)
+  // ---- sending ----------------------------------------------------------------------------------
+
+  #sendingLane(lane: Lane): SendingLane {
+    this.#sending[lane] ??= new SendingLane(lane, this.#settings)
+    return this.#sending[lane]
+  }
+
+  #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
+    const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
+    const message = { token, data, deadlineMs, gate, priority, sentBytes: 0, expired: false }
+    this.#sendingLane(lane).push(message)
+  }
+
+  #abandon(): void {
+    for (const lane of LANES) {
+      for (const { token } of this.#sending[lane]?.abandon() ?? []) {
+        this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
+      }
     }
   }
 
-  #transmit(path: PathName, channel: ChannelName, frame: LinkFrame, nowMs?: number): void {
-    if (nowMs !== undefined) {
-      this.#direct?.sent(path, frame, nowMs)
+  #sendDatagram(data: Uint8Array, nowMs: number): void {
+    const path = this.#path
+    if (path === undefined) {
+      return
     }
 
+    const direct = path === 'webrtc' ? this.#direct : undefined
+    const datagrams = direct?.pack(data, nowMs) ?? [data]
+
+    for (const datagram of datagrams) {
+      const frame: LinkFrame = { kind: 'linkDatagram', data: datagram }
+      this.#direct?.sent(path, frame, nowMs)
+      this.#transmit(path, 'gossip', frame)
+    }
+  }
+
+  /** Resends what may have been lost, and then sends as many new fragments as the window allows. */
+  #sendFragments(sending: SendingLane, nowMs: number): void {
+    const epoch = this.#epoch
+    const { windowBytesMax } = this
+    const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
+    const path = staysDirect ? 'webrtc' : this.#path
+
+    const moved = sending.moveTo(epoch, path, windowBytesMax, nowMs)
+    if (path === undefined) {
+      return
+    }
+
+    for (const frame of moved) {
+      this.#transmitData(path, frame, nowMs)
+    }
+
+    const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
+    for (const frame of sending.resend(epoch, path, roundTripMs, windowBytesMax, nowMs)) {
+      this.#transmitData(path, frame, nowMs)
+    }
+
+    if (sending.takeUnanswered() && path === 'relay') {
+      this.#emit({ kind: 'unanswered' })
+    }
+
+    let frame = sending.next(epoch, path, windowBytesMax, nowMs)
+    while (frame !== undefined) {
+      this.#transmitData(path, frame, nowMs)
+      this.#sendRedundantCopies(sending, path)
+      frame = sending.next(epoch, path, windowBytesMax, nowMs)
+    }
+  }
+
+  /** Repeats a critical message on the other path. That path is not expected to answer. */
+  #sendRedundantCopies(sending: SendingLane, usedPath: PathName): void {
+    if (!this.#isRelayUp || this.#direct === undefined) {
+      return
+    }
+
+    const otherPath = usedPath === 'relay' ? 'webrtc' : 'relay'
+    for (const frame of this.#direct.redundantCopies(sending, this.#epoch)) {
+      this.#transmit(otherPath, CHANNEL_BY_LANE[frame.lane], frame)
+    }
+  }
+
+  #transmitData(path: PathName, frame: LinkDataFrame, nowMs: number): void {
+    this.#direct?.sent(path, frame, nowMs)
+    this.#transmit(path, CHANNEL_BY_LANE[frame.lane], frame)
+  }
+
+  #transmit(path: PathName, channel: ChannelName, frame: LinkFrame): void {
     this.#emit({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
   }
 
@@ -675,7 +709,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 }
 
-function spacingOf(lane: Lane): number {
+function ackSpacingMs(lane: Lane): number {
   return lane === 'streams' ? STREAMS_ACK_SPACING_MS : ACK_SPACING_MS
 }
 

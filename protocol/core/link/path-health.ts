@@ -1,7 +1,9 @@
-// Monitors a direct path and decides whether to use it. The path must be open and responsive,
+// Monitors a link's direct path and decides whether to use it. The path must be open and responsive,
 // meaning that the peer answers data with acknowledgements and pings with pongs. While the relay
-// also works, `PathChoice` compares the two. It also decides what is sent redundantly, because that
-// too needs a direct path. See README.md.
+// also works, `PathChoice` compares the two. README.md has the timeouts.
+//
+// This code is downloaded only when a link first gets a direct path. It therefore also decides what
+// is sent redundantly, which needs such a path too.
 
 import { backoffMs } from '../base/backoff.ts'
 import { encode } from '../base/basic-codecs.ts'
@@ -43,6 +45,10 @@ export const PATH_PROVING_MS = 500
 const PATH_PROVING_MAX_MS = 16_000
 /** Once a direct path has worked for this long, its probation time is reset to the minimum. */
 const PATH_STEADY_MS = 60_000
+/** If frames still arrive but ours go unanswered for this long, the path counts as silent too. */
+const ONE_WAY_SILENCE_MS = 3 * PATH_SILENCE_MS
+/** Approximate number of pings over which the loss rate is averaged. */
+const LOSS_PINGS = 8
 
 type State =
   | { readonly kind: 'down' }
@@ -55,8 +61,10 @@ type State =
   | { readonly kind: 'proving'; readonly untilMs: number }
   | { readonly kind: 'alive'; readonly sinceMs: number }
 
-/** Approximate number of pings over which the loss rate is averaged. */
-const LOSS_PINGS = 8
+interface Ping {
+  readonly path: PathName
+  readonly token: number
+}
 
 interface IdleOptions {
   /** True on exactly one side of the link. */
@@ -74,11 +82,12 @@ export class PathHealth {
   #isIdle = false
   /** When the path last stopped being idle. */
   #wokeAtMs = 0
-  #token = 0
+  /** The token of the last ping. */
+  #pingToken = 0
   /** When we sent the oldest data or ping that is still unanswered. */
-  #owedSinceMs: number | undefined
+  #awaitingSinceMs: number | undefined
   /**
-   * When we began waiting for a response. Unlike `#owedSinceMs`, it stays set when the path goes
+   * When we began waiting for a response. Unlike `#awaitingSinceMs`, it stays set when the path goes
    * silent, until a response arrives.
    */
   #unansweredSinceMs: number | undefined
@@ -101,15 +110,15 @@ export class PathHealth {
   #repeater: Repeater | undefined
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
-  readonly #idle: IdleOptions
+  readonly #idleOptions: IdleOptions
 
   /** `settings` is read for each decision, so a change applies to the next ping. */
   constructor(
     prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS }),
     settings: Partial<LinkSettings> = {},
-    idle: IdleOptions = {},
+    idleOptions: IdleOptions = {},
   ) {
-    this.#idle = idle
+    this.#idleOptions = idleOptions
     this.#settings = settings
     this.#choice = new PathChoice(prices)
   }
@@ -175,6 +184,8 @@ export class PathHealth {
     return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
   }
 
+  // ---- events on the link -----------------------------------------------------------------------
+
   /** The path is used at once, because opening it has taken a round trip on it. */
   opened(nowMs: number): void {
     this.#choice.opened()
@@ -186,7 +197,7 @@ export class PathHealth {
     this.#isPingDue = true
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
-    this.#owedSinceMs = undefined
+    this.#awaitingSinceMs = undefined
     this.#hasAnswered = false
     this.#relapses = 0
     this.#pendingPing = undefined
@@ -198,14 +209,14 @@ export class PathHealth {
     this.#roundTripMs = undefined
     this.#hasAnswered = false
     this.#unansweredSinceMs = undefined
-    this.#owedSinceMs = undefined
+    this.#awaitingSinceMs = undefined
   }
 
   /**
    * Records an incoming frame. Returns true if it is the direct path's first, or ends a silence.
    */
   received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
-    this.#count(frame, nowMs)
+    this.#recordTraffic(frame, nowMs)
 
     if (path === 'relay' || this.#state.kind === 'down') {
       return false
@@ -221,17 +232,19 @@ export class PathHealth {
       return false
     }
 
-    const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
-    this.#state = this.#hasAnswered
-      ? { kind: 'proving', untilMs: nowMs + forMs }
-      : { kind: 'alive', sinceMs: nowMs }
-    this.#hasAnswered = true
+    if (this.#hasAnswered) {
+      const probationMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
+      this.#state = { kind: 'proving', untilMs: nowMs + probationMs }
+    } else {
+      this.#state = { kind: 'alive', sinceMs: nowMs }
+      this.#hasAnswered = true
+    }
 
     return true
   }
 
   sent(path: PathName, frame: Frame, nowMs: number): void {
-    this.#count(frame, nowMs)
+    this.#recordTraffic(frame, nowMs)
 
     if (frame.kind !== 'linkData') {
       return
@@ -240,26 +253,195 @@ export class PathHealth {
     if (path === 'relay') {
       this.#choice.sentOnRelay(nowMs)
     } else {
-      this.#owedSinceMs ??= nowMs
+      this.#awaitingSinceMs ??= nowMs
     }
   }
 
-  #count(frame: Frame | undefined, nowMs: number): void {
-    if (frame?.kind === 'linkData' || frame?.kind === 'linkDatagram') {
-      this.markActive(nowMs)
-    }
-
+  #recordTraffic(frame: Frame | undefined, nowMs: number): void {
     if (frame?.kind === 'linkData') {
       // Large fragments mean that a stream has more data waiting, so it counts as bulk traffic
       // however slow the connection is.
       const isBulk = frame.lane === 'streams' && frame.fragment.length > FRAGMENT_BYTES_MAX / 2
+      this.markActive(nowMs)
       this.#choice.carried(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
-    }
-
-    if (frame?.kind === 'linkDatagram') {
+    } else if (frame?.kind === 'linkDatagram') {
+      this.markActive(nowMs)
       this.#choice.carried(frame.data.length, nowMs)
     }
   }
+
+  /** Records an acknowledgement that arrived on either path. */
+  answered(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
+    if (path === 'webrtc') {
+      const expectsMore = hasMoreInFlight && this.#choice.path === 'webrtc'
+      this.#awaitingSinceMs = expectsMore ? nowMs : undefined
+      return
+    }
+
+    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
+    // the direct path from looking silent.
+    if (this.#hasCopied && this.#pendingPing === undefined) {
+      this.#isPingDue = this.#awaitingSinceMs !== undefined
+    }
+
+    this.#choice.answeredOnRelay(nowMs, hasMoreInFlight)
+  }
+
+  measured(roundTripMs: number): void {
+    const known = this.#roundTripMs
+    if (known !== undefined) {
+      this.#jitterMs += (Math.abs(roundTripMs - known) - this.#jitterMs) / 4
+    }
+
+    this.#roundTripMs = smoothed(known, roundTripMs)
+  }
+
+  /** Handles a pong. Returns the round-trip time if the pong matches an outstanding ping. */
+  ponged(path: PathName, token: number, nowMs: number): number | undefined {
+    // Any other pong answers a ping with which `PathChoice` compares the paths.
+    const answersOwnPing = path === 'webrtc' && token === this.#pingToken
+    if (!answersOwnPing) {
+      const roundTripMs = this.#choice.ponged(path, token, nowMs)
+      if (path === 'webrtc' && roundTripMs !== undefined) {
+        this.#awaitingSinceMs = undefined
+      }
+
+      return roundTripMs
+    }
+
+    this.#awaitingSinceMs = undefined
+
+    if (this.#pendingPing === token) {
+      this.#loss -= this.#loss / LOSS_PINGS
+    }
+
+    this.#pendingPing = undefined
+    return nowMs - this.#pingedAtMs
+  }
+
+  // ---- timers -----------------------------------------------------------------------------------
+
+  /** Returns true if the path has just become silent. */
+  check(nowMs: number): boolean {
+    const state = this.#state
+    if (state.kind === 'proving' && nowMs >= state.untilMs) {
+      this.#state = { kind: 'alive', sinceMs: nowMs }
+    }
+
+    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#awaitingSinceMs
+
+    const wasWorking = state.kind === 'alive' || state.kind === 'proving'
+    if (!wasWorking || nowMs < this.#silentAtMs()) {
+      return false
+    }
+
+    const wasSteady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
+    this.#relapses = wasSteady ? 1 : this.#relapses + 1
+    this.#state = { kind: 'silent' }
+    this.#awaitingSinceMs = undefined
+
+    return state.kind === 'alive'
+  }
+
+  /** Returns the pings to send now. */
+  pingsDue(isRelayUp: boolean, nowMs: number): readonly Ping[] {
+    this.#updateIdle(isRelayUp, nowMs)
+
+    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
+    // comparison with the relay more likely, and that comparison measures the loss.
+    const isMeasured = this.#state.kind === 'alive' && this.#hasAnswered
+    const directMs = isMeasured ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
+    const token = this.#choice.check(directMs, isRelayUp, nowMs)
+    if (token !== undefined) {
+      this.#awaitingSinceMs ??= nowMs
+      return PATHS.map((path) => ({ path, token }))
+    }
+
+    if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) {
+      return []
+    }
+
+    this.#pingedAtMs = nowMs
+    this.#isPingDue = false
+
+    // The previous ping counts as lost if it is still unanswered.
+    if (this.#pendingPing !== undefined) {
+      this.#loss += (1 - this.#loss) / LOSS_PINGS
+    }
+
+    this.#pingToken = (this.#pingToken + 1) >>> 0
+    this.#pendingPing = this.#pingToken
+
+    if (this.#state.kind !== 'silent') {
+      this.#awaitingSinceMs ??= nowMs
+    }
+
+    return [{ path: 'webrtc', token: this.#pingToken }]
+  }
+
+  /**
+   * A path without a relay is never idle, because it is then our only evidence that the peer is
+   * still there.
+   */
+  #updateIdle(isRelayUp: boolean, nowMs: number): void {
+    if (this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
+      this.markActive(nowMs)
+    }
+
+    const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#idleOptions.isHeld?.()
+    if (this.#isIdle && !isIdle) {
+      this.#wokeAtMs = nowMs
+    }
+
+    this.#isIdle = isIdle
+  }
+
+  wakeAtMs(): number | undefined {
+    const state = this.#state
+    if (state.kind === 'down') {
+      return undefined
+    }
+
+    const times = [this.#nextPingMs(), this.#silentAtMs(), this.#choice.wakeAtMs]
+    if (state.kind === 'proving') {
+      times.push(state.untilMs)
+    }
+
+    return Math.min(...times)
+  }
+
+  /**
+   * Returns when the path will count as silent. That happens after a few round trips without any
+   * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
+   */
+  #silentAtMs(): number {
+    if (this.#awaitingSinceMs === undefined || this.#state.kind === 'silent') {
+      return Number.POSITIVE_INFINITY
+    }
+
+    const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
+    const silentMs = Math.max(this.#awaitingSinceMs, this.#receivedAtMs) + timeoutMs
+    return Math.min(silentMs, this.#awaitingSinceMs + ONE_WAY_SILENCE_MS)
+  }
+
+  #nextPingMs(): number {
+    const { kind } = this.#state
+    if (this.#isPingDue) {
+      return this.#pingedAtMs
+    }
+
+    if (kind === 'silent' || kind === 'proving') {
+      return this.#pingedAtMs + PATH_SILENCE_MIN_MS
+    }
+
+    const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
+    const idleMs = PATH_IDLE_PING_MS + (this.#idleOptions.polite ? POLITE_DELAY_MS : 0)
+    const intervalMs = this.#isIdle ? Math.max(activeMs, idleMs) : activeMs
+
+    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
+  }
+
+  // ---- redundancy -------------------------------------------------------------------------------
 
   /** Returns what to send on the direct path for one datagram. */
   pack(data: Uint8Array, nowMs: number): Uint8Array[] {
@@ -274,8 +456,13 @@ export class PathHealth {
 
   /** Follows the setting, which may change while the path is open. */
   #currentRepeater(): Repeater | undefined {
-    const { repeater: create } = this.#settings
-    this.#repeater = create && (this.#repeater ?? create())
+    const createRepeater = this.#settings.repeater
+    if (createRepeater === undefined) {
+      this.#repeater = undefined
+    } else {
+      this.#repeater ??= createRepeater()
+    }
+
     return this.#repeater
   }
 
@@ -285,197 +472,31 @@ export class PathHealth {
    * because the receiver could not deliver it without them. Nothing is copied if that would take
    * more than one full fragment.
    */
-  copiesOf(sending: SendingLane, epoch: number): LinkDataFrame[] {
+  redundantCopies(sending: SendingLane, epoch: number): LinkDataFrame[] {
     const { inFlight, lane, bytesInFlight } = sending
     const message = inFlight.at(inFlight.length - 1)?.message
     if (lane !== 'control' || message?.priority !== 'critical' || !this.up) {
       return []
     }
 
-    const bytes = bytesInFlight + message.data.length - message.cut
-    if (bytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') {
+    const unsentBytes = message.data.length - message.sentBytes
+    if (bytesInFlight + unsentBytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') {
       return []
     }
 
     this.#hasCopied = true
 
+    // Walk back to the last fragment that has already been sent twice.
     const copies: LinkDataFrame[] = []
-    for (let i = inFlight.length - 1; i >= 0; i--) {
-      const fragment = inFlight.at(i)
-      if (fragment?.repeated !== false) {
+    for (let index = inFlight.length - 1; index >= 0; index--) {
+      const fragment = inFlight.at(index)
+      if (fragment === undefined || fragment.wasResent) {
         break
       }
 
-      copies.push(sending.again(fragment, epoch, fragment.via, fragment.sentAtMs))
+      copies.push(sending.retransmit(fragment, epoch, fragment.via, fragment.sentAtMs))
     }
 
     return copies.reverse()
-  }
-
-  /** Records an acknowledgement. `moreOwed` is true if other data is still unacknowledged. */
-  answered(path: PathName, nowMs: number, moreOwed: boolean): void {
-    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
-    // the direct path from looking silent.
-    if (path === 'relay' && this.#hasCopied && this.#pendingPing === undefined) {
-      this.#isPingDue = this.#owedSinceMs !== undefined
-    }
-
-    if (path === 'relay') {
-      this.#choice.answeredOnRelay(nowMs, moreOwed)
-    } else {
-      this.#owedSinceMs = moreOwed && this.#choice.path === 'webrtc' ? nowMs : undefined
-    }
-  }
-
-  measured(roundTripMs: number): void {
-    const known = this.#roundTripMs
-    if (known !== undefined) {
-      this.#jitterMs += (Math.abs(roundTripMs - known) - this.#jitterMs) / 4
-    }
-
-    this.#roundTripMs = smoothed(known, roundTripMs)
-  }
-
-  /** Handles a pong. Returns the round-trip time if the pong matches an outstanding ping. */
-  ponged(path: PathName, token: number, nowMs: number): number | undefined {
-    if (path === 'relay' || token !== this.#token) {
-      const roundTripMs = this.#choice.ponged(path, token, nowMs)
-      if (path === 'webrtc' && roundTripMs !== undefined) {
-        this.#owedSinceMs = undefined
-      }
-
-      return roundTripMs
-    }
-
-    this.#owedSinceMs = undefined
-
-    if (this.#pendingPing === token) {
-      this.#loss -= this.#loss / LOSS_PINGS
-    }
-
-    this.#pendingPing = undefined
-    return nowMs - this.#pingedAtMs
-  }
-
-  /** Returns true if the path has just become silent. */
-  check(nowMs: number): boolean {
-    const state = this.#state
-    if (state.kind === 'proving' && nowMs >= state.untilMs) {
-      this.#state = { kind: 'alive', sinceMs: nowMs }
-    }
-
-    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#owedSinceMs
-
-    if (nowMs < this.#suspectAtMs()) {
-      return false
-    }
-
-    if (state.kind !== 'alive' && state.kind !== 'proving') {
-      return false
-    }
-
-    const steady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
-    this.#relapses = steady ? 1 : this.#relapses + 1
-    this.#state = { kind: 'silent' }
-    this.#owedSinceMs = undefined
-
-    return state.kind === 'alive'
-  }
-
-  /** Returns the pings to send now. */
-  pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    this.#updateIdle(isRelayUp, nowMs)
-
-    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
-    // comparison with the relay more likely, and that comparison measures the loss.
-    const isMeasured = this.#state.kind === 'alive' && this.#hasAnswered
-    const directMs = isMeasured ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
-    const token = this.#choice.check(directMs, isRelayUp, nowMs)
-    if (token !== undefined) {
-      this.#owedSinceMs ??= nowMs
-      return PATHS.map((path) => [path, token])
-    }
-
-    if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) {
-      return []
-    }
-
-    this.#pingedAtMs = nowMs
-    this.#isPingDue = false
-
-    if (this.#pendingPing !== undefined) {
-      this.#loss += (1 - this.#loss) / LOSS_PINGS
-    }
-
-    this.#token = (this.#token + 1) >>> 0
-    this.#pendingPing = this.#token
-
-    if (this.#state.kind !== 'silent') {
-      this.#owedSinceMs ??= nowMs
-    }
-
-    return [['webrtc', this.#token]]
-  }
-
-  /**
-   * A path without a relay is never idle, because it is then our only evidence that the peer is
-   * still there.
-   */
-  #updateIdle(isRelayUp: boolean, nowMs: number): void {
-    if (this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
-      this.markActive(nowMs)
-    }
-
-    const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#idle.isHeld?.()
-    if (this.#isIdle && !isIdle) {
-      this.#wokeAtMs = nowMs
-    }
-
-    this.#isIdle = isIdle
-  }
-
-  wakeAtMs(): number | undefined {
-    const state = this.#state
-    if (state.kind === 'down') {
-      return undefined
-    }
-
-    const times = [this.#nextPingMs(), this.#suspectAtMs(), this.#choice.wakeAtMs]
-    if (state.kind === 'proving') {
-      times.push(state.untilMs)
-    }
-
-    return Math.min(...times)
-  }
-
-  /**
-   * Returns when the path will count as silent. That happens after a few round trips without any
-   * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
-   */
-  #suspectAtMs(): number {
-    if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') {
-      return Number.POSITIVE_INFINITY
-    }
-
-    const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
-    const silentMs = Math.max(this.#owedSinceMs, this.#receivedAtMs) + timeoutMs
-    return Math.min(silentMs, this.#owedSinceMs + 3 * PATH_SILENCE_MS)
-  }
-
-  #nextPingMs(): number {
-    const { kind } = this.#state
-    if (this.#isPingDue) {
-      return this.#pingedAtMs
-    }
-
-    if (kind === 'silent' || kind === 'proving') {
-      return this.#pingedAtMs + PATH_SILENCE_MIN_MS
-    }
-
-    const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
-    const idleMs = PATH_IDLE_PING_MS + (this.#idle.polite ? POLITE_DELAY_MS : 0)
-    const intervalMs = this.#isIdle ? Math.max(activeMs, idleMs) : activeMs
-
-    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
   }
 }

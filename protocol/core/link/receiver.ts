@@ -28,18 +28,18 @@ const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
+ * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers
+ * only the messages before the first rejection that does not fit.
+ */
+const REJECTIONS_MAX = 1_024
+
+/**
  * The bytes that the application has not consumed yet. The count is not reset between epochs,
  * because a peer could otherwise bypass flow control by starting a new epoch.
  */
 export interface UnreadBytes {
   bytes: number
 }
-
-/**
- * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers
- * only the messages before the first rejection that does not fit.
- */
-const REJECTIONS_MAX = 1_024
 
 export interface ReceivedMessage {
   readonly data: Uint8Array
@@ -57,10 +57,13 @@ export interface Acknowledgement {
 export class ReceivingLane {
   /** Bytes accepted since the last acknowledgement. */
   unacknowledgedBytes = 0
-  readonly #held: UnreadBytes
+  readonly #unread: UnreadBytes
+  /** The sequence number of the next fragment in order. */
   #next: number
+  /** The fragments that wait for an earlier one, by sequence number. */
   readonly #early = new Map<number, LinkDataFrame>()
   #earlyBytes = 0
+  /** The fragments of the message that is being reassembled. */
   #pieces: Uint8Array[] = []
   #piecesBytes = 0
 
@@ -73,15 +76,16 @@ export class ReceivingLane {
    */
   #rejected: RejectedMessage[]
 
-  constructor({ next, rejected }: Acknowledgement, held: UnreadBytes, needsVerdicts: boolean) {
+  constructor({ next, rejected }: Acknowledgement, unread: UnreadBytes, { needsVerdicts = false } = {}) {
     this.#next = next
     this.#rejected = [...rejected]
-    this.#held = held
+    this.#unread = unread
     this.#needsVerdicts = needsVerdicts
   }
 
   get acknowledgement(): Acknowledgement {
-    const [decidedUntil = this.#next] = this.#undecided
+    const [firstUndecided] = this.#undecided
+    const decidedUntil = firstUndecided ?? this.#next
     const rejected = this.#rejected
       .filter(({ seq }) => seq < decidedUntil)
       .sort((a, b) => a.seq - b.seq)
@@ -103,9 +107,10 @@ export class ReceivingLane {
   }
 
   get windowBytes(): number {
-    return Math.max(0, LINK_WINDOW_BYTES - this.#held.bytes - this.#earlyBytes)
+    return Math.max(0, LINK_WINDOW_BYTES - this.#unread.bytes - this.#earlyBytes)
   }
 
+  /** Accepts a fragment, and returns the messages that it completes. */
   take(frame: LinkDataFrame): ReceiveResult {
     this.#forgetBefore(frame.base)
 
@@ -117,14 +122,7 @@ export class ReceivingLane {
       return { messages: [], drop: 'duplicate' }
     }
 
-    // The next expected fragment is exempt from the reorder limit.
-    const ahead = frame.seq - this.#next
-    const full =
-      this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
-
-    // A sender that ignores our rejections must not be able to grow the rejection list without
-    // bound.
-    if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX) {
+    if (this.#exceedsWindow(frame)) {
       return { messages: [], drop: 'over-window' }
     }
 
@@ -132,20 +130,38 @@ export class ReceivingLane {
       return { messages: [], drop: 'too-large' }
     }
 
-    this.#early.set(frame.seq, { ...frame, fragment: detached(frame.fragment) })
-    this.#earlyBytes += costOf(frame.fragment)
+    this.#early.set(frame.seq, { ...frame, fragment: copyIfSmall(frame.fragment) })
+    this.#earlyBytes += windowCost(frame.fragment)
     this.unacknowledgedBytes += frame.fragment.length
 
-    const messages: ReceivedMessage[] = []
-    let tooLarge = false
+    return this.#reassemble()
+  }
 
-    for (let next = this.#takeEarly(); next !== undefined; next = this.#takeEarly()) {
+  #exceedsWindow({ seq }: LinkDataFrame): boolean {
+    const ahead = seq - this.#next
+    const isWindowFull = this.#unread.bytes >= LINK_WINDOW_BYTES
+
+    // The next expected fragment is always accepted here, because it drains the reorder buffer.
+    const isReorderBufferFull = ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES
+
+    // A sender that ignores our rejections must not be able to grow their list without bound.
+    const hasTooManyRejections = this.#rejected.length > AHEAD_MAX
+
+    return isWindowFull || isReorderBufferFull || ahead > AHEAD_MAX || hasTooManyRejections
+  }
+
+  /** Processes the fragments that are now in order. */
+  #reassemble(): ReceiveResult {
+    const messages: ReceivedMessage[] = []
+    let wasTooLarge = false
+
+    for (let next = this.#takeNextInOrder(); next !== undefined; next = this.#takeNextInOrder()) {
       if (!this.#append(next, messages)) {
-        tooLarge = true
+        wasTooLarge = true
       }
     }
 
-    return tooLarge ? { messages, drop: 'too-large' } : { messages }
+    return wasTooLarge ? { messages, drop: 'too-large' } : { messages }
   }
 
   /**
@@ -174,21 +190,21 @@ export class ReceivingLane {
       }
 
       this.#early.delete(seq)
-      this.#earlyBytes -= costOf(fragment)
+      this.#earlyBytes -= windowCost(fragment)
     }
 
     this.#pieces = []
     this.#next = base
   }
 
-  #takeEarly(): LinkDataFrame | undefined {
+  #takeNextInOrder(): LinkDataFrame | undefined {
     const frame = this.#early.get(this.#next)
     if (frame === undefined) {
       return undefined
     }
 
     this.#early.delete(this.#next)
-    this.#earlyBytes -= costOf(frame.fragment)
+    this.#earlyBytes -= windowCost(frame.fragment)
     this.#next++
 
     return frame
@@ -221,7 +237,7 @@ export class ReceivingLane {
         this.#undecided.add(frame.seq)
       }
 
-      this.#held.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
+      this.#unread.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
       this.#pieces = []
     }
 
@@ -238,11 +254,12 @@ export class ReceivingLane {
   }
 }
 
-function costOf(fragment: Uint8Array): number {
+/** The bytes that a fragment counts against the window. */
+function windowCost(fragment: Uint8Array): number {
   return fragment.length + LINK_OVERHEAD_BYTES
 }
 
 /** Copies a small fragment, because a view would keep the whole WebSocket message in memory. */
-function detached(fragment: Uint8Array): Uint8Array {
-  return fragment.buffer.byteLength > 2 * costOf(fragment) ? fragment.slice() : fragment
+function copyIfSmall(fragment: Uint8Array): Uint8Array {
+  return fragment.buffer.byteLength > 2 * windowCost(fragment) ? fragment.slice() : fragment
 }

@@ -15,56 +15,6 @@ import {
 } from './limits.ts'
 
 /**
- * Returns true if a fragment of this size may be sent now. After it has returned false, its owner
- * must wake the link when the answer changes. A message that is held back stays in its queue, so
- * its order, timeout and cancellation work as usual.
- */
-export type Gate = (bytes: number) => boolean
-
-export interface Message {
-  /** Identifies the message. The token is passed back to the host when the message is settled. */
-  readonly token: number
-  readonly data: Uint8Array
-  readonly deadlineMs: number
-  readonly priority: Priority
-  readonly gate?: Gate | undefined
-  /** How many bytes of the message have been put into fragments so far. */
-  cut: number
-  /** True if the message has timed out. A partly sent message is still sent in full. */
-  expired: boolean
-}
-
-interface Fragment {
-  readonly seq: number
-  readonly first: boolean
-  readonly bytes: Uint8Array
-  readonly message: Message
-  readonly last: boolean
-  sentAtMs: number
-  via: PathName
-  /**
-   * True if the fragment was resent, in which case its acknowledgement is not a valid round-trip
-   * sample (Karn's algorithm).
-   */
-  repeated: boolean
-}
-
-/**
- * The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch
- * is twice as large.
- */
-interface Recovery {
-  /** All fragments before this sequence number have been resent. */
-  sentTo: number
-  fragments: number
-  /**
-   * True if the next batch of fragments should be resent now, either after a timeout or because the
-   * previous batch was acknowledged.
-   */
-  due: boolean
-}
-
-/**
  * Number of fragments that are resent after a timeout. It is small so as not to overload a bad
  * path.
  */
@@ -76,15 +26,66 @@ const RESEND_FRAGMENTS = 8
  */
 const UNANSWERED_MS = 7_000
 
-export interface Settled {
-  readonly message: Message
+/**
+ * Returns true if a fragment of this size may be sent now. After it has returned false, its owner
+ * must wake the link when the answer changes. A message that is held back stays in its queue, so
+ * its order, timeout and cancellation work as usual.
+ */
+export type Gate = (bytes: number) => boolean
+
+export interface OutgoingMessage {
+  /** Identifies the message. The token is passed back to the host when the message is settled. */
+  readonly token: number
+  readonly data: Uint8Array
+  readonly deadlineMs: number
+  readonly priority: Priority
+  readonly gate?: Gate | undefined
+  /** How many bytes of the message have been put into fragments so far. */
+  sentBytes: number
+  /** True if the message has timed out. A partly sent message is still sent in full. */
+  expired: boolean
+}
+
+interface Fragment {
+  readonly seq: number
+  readonly first: boolean
+  readonly bytes: Uint8Array
+  readonly message: OutgoingMessage
+  readonly last: boolean
+  sentAtMs: number
+  via: PathName
+  /**
+   * True if the fragment was resent, in which case its acknowledgement is not a valid round-trip
+   * sample (Karn's algorithm).
+   */
+  wasResent: boolean
+}
+
+/**
+ * The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch
+ * is twice as large.
+ */
+interface Recovery {
+  /** All fragments before this sequence number have been resent. */
+  resentUntil: number
+  /** The number of fragments in the next batch. */
+  batchSize: number
+  /**
+   * True if the next batch of fragments should be resent now, either after a timeout or because the
+   * previous batch was acknowledged.
+   */
+  isDue: boolean
+}
+
+export interface SettledMessage {
+  readonly message: OutgoingMessage
   /** The sequence number of the message's last fragment. */
   readonly seq: number
   readonly via: PathName
 }
 
-export interface Acknowledged {
-  readonly settled: Settled[]
+export interface AckResult {
+  readonly settled: SettledMessage[]
   /** The measured round trip, and its path. */
   readonly roundTrip?: { readonly ms: number; readonly via: PathName }
   readonly drop?: DropReason
@@ -92,7 +93,7 @@ export interface Acknowledged {
 
 export class SendingLane {
   readonly lane: Lane
-  readonly #waiting: PriorityQueue<Message>
+  readonly #waiting: PriorityQueue<OutgoingMessage>
   readonly inFlight = new Queue<Fragment>()
   #via: PathName | undefined
   #bytesInFlight = 0
@@ -107,13 +108,14 @@ export class SendingLane {
    * The earliest deadline of any message. It can be too early, because it is not updated when a
    * message is acknowledged.
    */
-  #soonestMs = Number.POSITIVE_INFINITY
+  #earliestDeadlineMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane, settings?: PrioritySettings) {
     this.#waiting = new PriorityQueue(settings)
     this.lane = lane
   }
 
+  /** The sequence number of the oldest unacknowledged fragment. */
   get base(): number {
     return this.inFlight.at(0)?.seq ?? this.#nextSeq
   }
@@ -148,9 +150,9 @@ export class SendingLane {
     return true
   }
 
-  push(message: Message): void {
+  push(message: OutgoingMessage): void {
     this.#waiting.push(message)
-    this.#soonestMs = Math.min(this.#soonestMs, message.deadlineMs)
+    this.#earliestDeadlineMs = Math.min(this.#earliestDeadlineMs, message.deadlineMs)
   }
 
   /**
@@ -163,10 +165,10 @@ export class SendingLane {
       return undefined
     }
 
-    const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
-    const cost =
-      this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
-    if (this.inFlight.length > 0 && cost > Math.min(this.#windowBytes, bytesMax)) {
+    const bytes = message.data.subarray(message.sentBytes, message.sentBytes + FRAGMENT_BYTES_MAX)
+    const overheadBytes = (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
+    const neededBytes = this.#bytesInFlight + bytes.length + overheadBytes
+    if (this.inFlight.length > 0 && neededBytes > Math.min(this.#windowBytes, bytesMax)) {
       return undefined
     }
 
@@ -174,24 +176,25 @@ export class SendingLane {
       return undefined
     }
 
-    const first = message.cut === 0
-    message.cut += bytes.length
+    const first = message.sentBytes === 0
+    message.sentBytes += bytes.length
 
-    const last = message.cut === message.data.length
+    const last = message.sentBytes === message.data.length
     if (last) {
       this.#waiting.shift()
     }
 
     const seq = this.#nextSeq++
-    const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, repeated: false }
+    const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, wasResent: false }
     this.inFlight.push(fragment)
     this.#bytesInFlight += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
 
-    return this.#frame(fragment, epoch)
+    return this.#toFrame(fragment, epoch)
   }
 
-  acknowledge(next: number, windowBytes: number, nowMs: number): Acknowledged {
+  /** Handles an acknowledgement of all fragments before `next`. */
+  acknowledge(next: number, windowBytes: number, nowMs: number): AckResult {
     if (next > this.#nextSeq) {
       // The peer acknowledges a fragment that was never sent.
       return { settled: [], drop: 'unexpected' }
@@ -203,24 +206,16 @@ export class SendingLane {
     }
 
     this.#windowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
-    const settled: Settled[] = []
-    let roundTrip: Acknowledged['roundTrip']
-    let progress = false
 
-    for (
-      let fragment = this.inFlight.at(0);
-      fragment !== undefined;
-      fragment = this.inFlight.at(0)
-    ) {
-      if (fragment.seq >= next) {
-        break
-      }
+    const hasProgressed = next > this.base
+    const settled: SettledMessage[] = []
+    let roundTrip: AckResult['roundTrip']
 
-      this.inFlight.shift()
+    while (this.base < next) {
+      const fragment = this.inFlight.shift() as Fragment
       this.#bytesInFlight -= fragment.bytes.length
-      progress = true
 
-      if (!fragment.repeated) {
+      if (!fragment.wasResent) {
         roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
       }
 
@@ -231,7 +226,7 @@ export class SendingLane {
 
     this.measured(roundTrip?.ms)
 
-    if (progress) {
+    if (hasProgressed) {
       this.#progressed(next, nowMs)
     }
 
@@ -249,42 +244,54 @@ export class SendingLane {
   }
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
-  resend(epoch: number, via: PathName, roundTripMs: number, bytesMax: number, nowMs: number) {
+  resend(
+    epoch: number,
+    via: PathName,
+    roundTripMs: number,
+    bytesMax: number,
+    nowMs: number,
+  ): LinkDataFrame[] {
     if (this.#resendAtMs !== undefined && nowMs >= this.#resendAtMs) {
-      this.#waitedMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
-      this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
-      this.#resendAtMs = nowMs + this.#timeoutMs
-      this.#recovery = { sentTo: this.base, fragments: RESEND_FRAGMENTS, due: true }
+      this.#startRecovery(roundTripMs, nowMs)
     }
 
     const recovery = this.#recovery
-    if (recovery?.due !== true) {
+    if (recovery?.isDue !== true) {
       return []
     }
 
-    recovery.due = false
-
+    const firstIndex = recovery.resentUntil - this.base
     const frames: LinkDataFrame[] = []
-    for (let i = recovery.sentTo - this.base, bytes = 0; frames.length < recovery.fragments; i++) {
-      const fragment = this.inFlight.at(i)
-      bytes += fragment?.bytes.length ?? 0
+    let bytes = 0
 
-      if (fragment === undefined || bytes > bytesMax) {
+    while (frames.length < recovery.batchSize) {
+      const fragment = this.inFlight.at(firstIndex + frames.length)
+      if (fragment === undefined || bytes + fragment.bytes.length > bytesMax) {
         break
       }
 
-      frames.push(this.again(fragment, epoch, via, nowMs))
+      bytes += fragment.bytes.length
+      frames.push(this.retransmit(fragment, epoch, via, nowMs))
     }
 
-    recovery.sentTo += frames.length
+    recovery.isDue = false
+    recovery.resentUntil += frames.length
 
-    // In a small window, each acknowledgement ends exactly at `sentTo`, so recovery would go on and
+    // In a small window, each acknowledgement ends exactly at `resentUntil`, so recovery would go on and
     // send every new fragment twice.
-    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq) {
+    if (bytesMax < LINK_WINDOW_BYTES && recovery.resentUntil === this.#nextSeq) {
       this.#recovery = undefined
     }
 
     return frames
+  }
+
+  /** Doubles the timeout, and begins to resend from the oldest unacknowledged fragment. */
+  #startRecovery(roundTripMs: number, nowMs: number): void {
+    this.#waitedMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
+    this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
+    this.#resendAtMs = nowMs + this.#timeoutMs
+    this.#recovery = { resentUntil: this.base, batchSize: RESEND_FRAGMENTS, isDue: true }
   }
 
   /**
@@ -297,7 +304,7 @@ export class SendingLane {
     bytesMax: number,
     nowMs: number,
   ): LinkDataFrame[] {
-    if (via && via === this.#via) {
+    if (via !== undefined && via === this.#via) {
       return []
     }
 
@@ -314,7 +321,7 @@ export class SendingLane {
     this.#resendAtMs = nowMs + this.#timeoutMs
 
     if (this.#bytesInFlight <= bytesMax) {
-      return [...this.inFlight].map((fragment) => this.again(fragment, epoch, via, nowMs))
+      return [...this.inFlight].map((fragment) => this.retransmit(fragment, epoch, via, nowMs))
     }
 
     this.#resendAtMs = nowMs // Loss recovery resends them in batches instead, starting now.
@@ -325,8 +332,8 @@ export class SendingLane {
    * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and
    * the receiver learns of the gap from `base`.
    */
-  abandon(): Message[] {
-    const messages = this.#unsettled()
+  abandon(): OutgoingMessage[] {
+    const messages = this.#unsettledMessages()
     this.#waiting.clear()
     this.inFlight.clear()
     this.#bytesInFlight = 0
@@ -334,7 +341,7 @@ export class SendingLane {
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
     this.#recovery = undefined
-    this.#soonestMs = Number.POSITIVE_INFINITY
+    this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
 
     return messages
   }
@@ -343,20 +350,20 @@ export class SendingLane {
    * Returns the messages that have just timed out. An expired message is removed from the queue,
    * unless part of it has already been sent.
    */
-  expire(nowMs: number): Message[] {
-    if (nowMs < this.#soonestMs) {
+  expire(nowMs: number): OutgoingMessage[] {
+    if (nowMs < this.#earliestDeadlineMs) {
       return []
     }
 
-    const overdue: Message[] = []
-    this.#soonestMs = Number.POSITIVE_INFINITY
+    const overdue: OutgoingMessage[] = []
+    this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
 
-    for (const message of this.#unsettled()) {
+    for (const message of this.#unsettledMessages()) {
       message.expired = message.deadlineMs <= nowMs
       if (message.expired) {
         overdue.push(message)
       } else {
-        this.#soonestMs = Math.min(this.#soonestMs, message.deadlineMs)
+        this.#earliestDeadlineMs = Math.min(this.#earliestDeadlineMs, message.deadlineMs)
       }
     }
 
@@ -386,9 +393,8 @@ export class SendingLane {
 
   /** Returns when to call `expire`. The time may be early, but is never late. */
   nextDeadlineMs(): number | undefined {
-    return this.inFlight.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
-      ? this.#soonestMs
-      : undefined
+    const hasMessages = this.inFlight.length > 0 || this.#waiting.length > 0
+    return hasMessages && Number.isFinite(this.#earliestDeadlineMs) ? this.#earliestDeadlineMs : undefined
   }
 
   /**
@@ -404,28 +410,28 @@ export class SendingLane {
     this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
 
     const recovery = this.#recovery
-    if (recovery === undefined || next < recovery.sentTo) {
+    if (recovery === undefined || next < recovery.resentUntil) {
       return
     }
 
-    if (next > recovery.sentTo || this.inFlight.length === 0) {
+    if (next > recovery.resentUntil || this.inFlight.length === 0) {
       this.#recovery = undefined // The receiver already had the following fragments.
     } else {
-      recovery.fragments *= 2
-      recovery.due = true
+      recovery.batchSize *= 2
+      recovery.isDue = true
     }
   }
 
   #dropExpired(): void {
-    this.#waiting.retain((message) => !message.expired || message.cut > 0)
+    this.#waiting.retain((message) => !message.expired || message.sentBytes > 0)
   }
 
   /**
    * Returns the unsettled messages in sending order. One message can be both partly in flight and
    * partly queued.
    */
-  #unsettled(): Message[] {
-    const messages = new Set<Message>()
+  #unsettledMessages(): OutgoingMessage[] {
+    const messages = new Set<OutgoingMessage>()
     for (const { message } of this.inFlight) {
       messages.add(message)
     }
@@ -437,16 +443,16 @@ export class SendingLane {
     return [...messages].filter((message) => !message.expired)
   }
 
-  /** Returns the frame of a fragment that has been sent before. */
-  again(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
-    fragment.repeated = true
+  /** Marks a fragment as resent, and returns its frame. */
+  retransmit(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
+    fragment.wasResent = true
     fragment.via = via
     fragment.sentAtMs = nowMs
 
-    return this.#frame(fragment, epoch)
+    return this.#toFrame(fragment, epoch)
   }
 
-  #frame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
+  #toFrame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
     return {
       kind: 'linkData',
       epoch,

@@ -5,9 +5,11 @@
  * does not close by itself when the device changes networks.
  */
 export const PONG_TIMEOUT_MS = 4_000
+
 /** Reconnects use exponential backoff with full jitter, between these bounds. */
 export const RECONNECT_BASE_MS = 250
 export const RECONNECT_MAX_MS = 15_000
+
 /**
  * The delay before we reconnect if the browser itself has closed the socket. Firefox does so when a
  * navigation starts, and keeps running the old page until the new one arrives. If that page
@@ -16,6 +18,7 @@ export const RECONNECT_MAX_MS = 15_000
  * do reconnect in the end, because a navigation can be cancelled.
  */
 export const NAVIGATION_WAIT_MS = 5_000
+
 /**
  * On a stalled network, a WebSocket upgrade request can reach the edge this long after we closed
  * the socket, because Linux keeps retransmitting the request.

@@ -136,16 +136,15 @@ export type SocketEnd =
   | 'device-removed'
   | 'bad-request'
   | 'too-large'
-  /**
-   * The remaining reasons concern the pass. In order, they mean that the edge issued no pass, that
-   * it repeatedly refused our passes, that our pass belongs to another peer, and that our pass is
-   * malformed.
-   */
+  /** The edge issued no pass. */
   | 'no-pass'
+  /** The edge repeatedly refused our passes. */
   | 'pass-refused'
+  /** Our pass belongs to another peer. */
   | 'pass-foreign'
   | 'pass-malformed'
 
+/** The machine that uses the socket. It passes the effects on to its own host. */
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
@@ -163,7 +162,7 @@ export interface SocketOwner {
 }
 
 /** Refusals that are permanent, so the machine does not retry. */
-const FINAL: readonly (RefusalCode | undefined)[] = [
+const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
   'superseded',
   'room-full',
   'version-mismatch',
@@ -195,20 +194,25 @@ export class ReconnectingSocket {
   #eagerUntilMs = 0
   #giveUpAtMs = NEVER
   /** When the current attempt times out, or the current backoff ends. */
-  #overAtMs = NEVER
-  #keepAliveMs = 0
+  #stateEndsAtMs = NEVER
+  /** True once the edge has accepted any of our sockets. */
   #wasAccepted = false
   #joinedAtMs = 0
+
+  #keepAliveMs = 0
   #pingAtMs = 0
+  /** When we ping ahead of schedule, because a message of ours has had no response. */
   #earlyPingAtMs = NEVER
+  /** Until this time, a large message occupies the connection. */
   #busyUntilMs = 0
-  #pongByMs = NEVER
+  #pongDeadlineMs = NEVER
   /**
    * The latest pong deadline that resulted from an extension. Such a deadline is not extended
    * again.
    */
   #extendedToMs = 0
-  #renewAtMs = NEVER
+
+  #renewPassAtMs = NEVER
   /**
    * The number of consecutive refused passes. The count is reset when an attempt fails for another
    * reason, because that attempt has consumed the challenge, so the next attempt may be refused
@@ -245,32 +249,33 @@ export class ReconnectingSocket {
   /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
     if (this.#state === 'joined') {
-      return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongByMs, this.#renewAtMs)
+      return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongDeadlineMs, this.#renewPassAtMs)
     }
 
-    return Math.min(this.#overAtMs, this.#giveUpAtMs)
+    return Math.min(this.#stateEndsAtMs, this.#giveUpAtMs)
   }
 
   receive(input: SocketInput, nowMs: number): void {
-    const state = this.#state
     switch (input.kind) {
       case 'start':
-        if (state !== 'idle') {
-          return
+        if (this.#state === 'idle') {
+          this.#giveUpAtMs = nowMs + this.#firstWithinMs
+          this.#obtainPass()
         }
-
-        this.#giveUpAtMs = nowMs + this.#firstWithinMs
-        return this.#obtainPass()
+        return
 
       case 'pass':
-        this.#renewAtMs = input.renewAtMs
-        return state === 'admitting' ? this.#connect(input.pass, nowMs) : undefined
+        this.#renewPassAtMs = input.renewAtMs
+        if (this.#state === 'admitting') {
+          this.#connect(input.pass, nowMs)
+        }
+        return
 
       case 'noPass':
-        if (state !== 'admitting') {
+        if (this.#state !== 'admitting') {
           return
         }
-        return input.isPermanent ? this.#end('no-pass') : this.#interrupted(nowMs)
+        return input.isPermanent ? this.#end('no-pass') : this.#scheduleRetry(nowMs)
 
       case 'preceded':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
@@ -284,22 +289,18 @@ export class ReconnectingSocket {
         return this.#closed(input.socket, input.code, nowMs, input.reason)
 
       case 'networkChanged':
-      case 'moved':
-        if (state === 'waiting' || input.kind === 'moved') {
+        // The new network may work, so there is no reason to finish the backoff.
+        if (this.#state === 'waiting') {
           this.#attempts = 0
-        }
-
-        // A pass that is still being obtained would be for the edge that we are leaving.
-        if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved')) {
           this.#obtainPass()
-        } else if (input.kind === 'moved') {
-          return this.#isCurrent(this.#socket) ? this.renew(nowMs) : undefined
         }
+        return this.#probe(nowMs)
 
-        return this.#suspected(nowMs)
+      case 'moved':
+        return this.#moveToOtherEdge(nowMs)
 
       case 'suspected':
-        return this.#suspected(nowMs)
+        return this.#probe(nowMs)
     }
   }
 
@@ -307,7 +308,8 @@ export class ReconnectingSocket {
   received(socket: number): boolean {
     // Any message proves that the socket is alive.
     if (socket === this.#socket) {
-      this.#pongByMs = this.#earlyPingAtMs = NEVER
+      this.#pongDeadlineMs = NEVER
+      this.#earlyPingAtMs = NEVER
     }
 
     return this.#isCurrent(socket)
@@ -337,7 +339,9 @@ export class ReconnectingSocket {
   pinged(nowMs: number): void {
     this.#pingAtMs = nowMs + this.#keepAliveMs
     this.#earlyPingAtMs = NEVER
-    this.#pongByMs = Math.min(this.#pongByMs, Math.max(nowMs, this.#busyUntilMs) + PONG_TIMEOUT_MS)
+
+    const pingLeavesAtMs = Math.max(nowMs, this.#busyUntilMs)
+    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, pingLeavesAtMs + PONG_TIMEOUT_MS)
   }
 
   /**
@@ -353,64 +357,49 @@ export class ReconnectingSocket {
     // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
     // once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
-    this.#pongByMs = NEVER
+    this.#pongDeadlineMs = NEVER
     this.#giveUpAtMs = NEVER
     this.#passRefusals = 0
     this.#expiredTokens = 0
   }
 
   wake(nowMs: number): void {
-    const state = this.#state
-    if (state !== 'joined') {
-      if (nowMs >= this.#giveUpAtMs) {
-        return this.#end('unreachable')
-      }
-
-      if (nowMs < this.#overAtMs) {
-        return
-      }
-
-      return state === 'waiting' ? this.#obtainPass() : this.renew(nowMs)
+    if (this.#state === 'joined') {
+      return this.#keepAlive(nowMs)
     }
 
-    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this
-    // timer, so we extend the deadline once.
-    if (nowMs - this.#pongByMs > LATE_TIMER_MS && this.#pongByMs !== this.#extendedToMs) {
-      this.#pongByMs = this.#extendedToMs = nowMs + PONG_SUSPECT_MS
+    if (nowMs >= this.#giveUpAtMs) {
+      return this.#end('unreachable')
     }
 
-    if (nowMs >= this.#pongByMs) {
-      return this.renew(nowMs)
-    }
-
-    if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) {
-      this.#ping(nowMs)
-    }
-
-    if (nowMs < this.#renewAtMs) {
+    if (nowMs < this.#stateEndsAtMs) {
       return
     }
 
-    this.#renewAtMs = nowMs + PASS_RENEWAL_RETRY_MS
-    this.#owner.wantPass()
+    // Either the backoff is over, or the attempt has timed out.
+    if (this.#state === 'waiting') {
+      this.#obtainPass()
+    } else {
+      this.renew(nowMs)
+    }
   }
 
   /** Closes the current socket, and schedules a new connection attempt. */
-  renew(nowMs: number, isLeaving = false): void {
+  renew(nowMs: number, { isLeaving = false } = {}): void {
     this.#passRefusals = 0
 
     if (this.#state === 'connecting') {
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     }
 
-    this.#closeSocket(isLeaving)
-    this.#interrupted(nowMs)
+    this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving })
+    this.#scheduleRetry(nowMs)
   }
 
   /** Stops the machine without calling `ended`. */
   close(): void {
     if (this.#isCurrent(this.#socket)) {
-      this.#closeSocket(true)
+      this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving: true })
     }
 
     this.#state = 'ended'
@@ -425,17 +414,30 @@ export class ReconnectingSocket {
     return socket === this.#socket && (this.#state === 'connecting' || this.#state === 'joined')
   }
 
+  // ---- connecting -------------------------------------------------------------------------------
+
   #obtainPass(): void {
     this.#state = 'admitting'
-    this.#overAtMs = NEVER
+    this.#stateEndsAtMs = NEVER
     this.#owner.do({ kind: 'obtainPass' })
   }
 
   #connect(pass: string, nowMs: number): void {
     this.#state = 'connecting'
-    this.#overAtMs = nowMs + JOIN_TIMEOUT_MS
+    this.#stateEndsAtMs = nowMs + JOIN_TIMEOUT_MS
     this.#pass = pass
     this.#owner.connect(++this.#socket, pass)
+  }
+
+  #moveToOtherEdge(nowMs: number): void {
+    this.#attempts = 0
+
+    // A pass that is still being obtained would be for the edge that we are leaving.
+    if (this.#state === 'waiting' || this.#state === 'admitting') {
+      this.#obtainPass()
+    } else if (this.#isCurrent(this.#socket)) {
+      this.renew(nowMs)
+    }
   }
 
   #closed(socket: number, code: number, nowMs: number, reason = ''): void {
@@ -453,40 +455,51 @@ export class ReconnectingSocket {
 
     // Others may have taken our place while we were disconnected, so we wait for a free one.
     const isWaitingForPlace = refusal === 'room-full' && this.#wasAccepted
-    if (FINAL.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
+    if (PERMANENT_REFUSALS.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
       return this.#end(refusal as SocketEnd)
     }
 
     // A token can expire on its way to the edge, so we give up only if the next token has expired
     // too.
-    if (refusal === 'token-expired' && ++this.#expiredTokens > 1) {
-      return this.#end('not-allowed')
+    if (refusal === 'token-expired') {
+      this.#expiredTokens++
+      if (this.#expiredTokens > 1) {
+        return this.#end('not-allowed')
+      }
     }
 
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
-      this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
-
-      // If the edge has accepted us before, it is probably rotating its secret. The new secret
-      // takes a while to reach all of the edge's servers.
-      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) {
-        return this.#end('pass-refused')
-      }
-
-      // A new pass usually helps, so the first retry is immediate.
-      if (this.#passRefusals === 1) {
-        return this.#obtainPass()
-      }
-    } else {
-      this.#passRefusals = 0
+      const [, challenge] = reason.split(' ')
+      return this.#passRefused(challenge, nowMs)
     }
+
+    this.#passRefusals = 0
 
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
     // browser did.
-    this.#interrupted(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
+    this.#scheduleRetry(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
+  }
+
+  #passRefused(challenge: string | undefined, nowMs: number): void {
+    this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge })
+    this.#passRefusals++
+
+    // If the edge has accepted us before, it is probably rotating its secret. The new secret takes
+    // a while to reach all of the edge's servers.
+    if (this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) {
+      return this.#end('pass-refused')
+    }
+
+    // A new pass usually helps, so the first retry is immediate.
+    if (this.#passRefusals === 1) {
+      this.#obtainPass()
+    } else {
+      this.#scheduleRetry(nowMs)
+    }
   }
 
   /** Schedules the next attempt with backoff. */
-  #interrupted(nowMs: number, extraDelayMs = 0): void {
+  #scheduleRetry(nowMs: number, extraDelayMs = 0): void {
     if (nowMs >= this.#giveUpAtMs) {
       return this.#end('unreachable')
     }
@@ -500,28 +513,51 @@ export class ReconnectingSocket {
     }
 
     const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
-    const capMs = backoffMs(this.#attempts++, RECONNECT_BASE_MS, maxMs)
+    const capMs = backoffMs(this.#attempts, RECONNECT_BASE_MS, maxMs)
+    this.#attempts++
+
     this.#state = 'waiting'
-    this.#overAtMs = nowMs + extraDelayMs + this.#random() * capMs
+    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * capMs
     this.#owner.interrupted(nowMs)
-    this.#owner.do({ kind: 'interrupted', retryAtMs: this.#overAtMs })
+    this.#owner.do({ kind: 'interrupted', retryAtMs: this.#stateEndsAtMs })
+  }
+
+  // ---- keeping the socket alive -----------------------------------------------------------------
+
+  #keepAlive(nowMs: number): void {
+    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this
+    // timer, so we extend the deadline once.
+    const isTimerLate = nowMs - this.#pongDeadlineMs > LATE_TIMER_MS
+    if (isTimerLate && this.#pongDeadlineMs !== this.#extendedToMs) {
+      this.#pongDeadlineMs = nowMs + PONG_SUSPECT_MS
+      this.#extendedToMs = this.#pongDeadlineMs
+    }
+
+    if (nowMs >= this.#pongDeadlineMs) {
+      return this.renew(nowMs)
+    }
+
+    if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) {
+      this.#ping(nowMs)
+    }
+
+    if (nowMs >= this.#renewPassAtMs) {
+      this.#renewPassAtMs = nowMs + PASS_RENEWAL_RETRY_MS
+      this.#owner.wantPass()
+    }
   }
 
   /** Pings immediately, with a shorter timeout than usual. */
-  #suspected(nowMs: number): void {
+  #probe(nowMs: number): void {
     if (this.#state !== 'joined') {
       return
     }
 
-    if (this.#pongByMs === NEVER) {
+    if (this.#pongDeadlineMs === NEVER) {
       this.#ping(nowMs)
     }
 
-    this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_SUSPECT_MS)
-  }
-
-  #closeSocket(isLeaving: boolean): void {
-    this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving })
+    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SUSPECT_MS)
   }
 
   #ping(nowMs: number): void {

@@ -45,7 +45,7 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
       this.#connectedAtMs.set(member, connectedAtMs)
     }
 
-    // Anyone else who connects is newer than the host, so a join costs no search.
+    // Anyone else who connects is newer than the host, so only a change of the host matters.
     return member === this.#host?.member ? this.#elect() : []
   }
 

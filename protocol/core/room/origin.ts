@@ -20,16 +20,17 @@ export const ORIGIN_BYTES = 9
 export const GROUP_PREFIX = 'waypost/group/'
 
 const SQUARE_DEGREES = 5.4
+/** The number of grid squares around the equator. */
 const COLUMNS = 67
 const EARTH_RADIUS_KM = 6_371
 
 export function encodeOrigin({ cell, network, joinedAtSeconds }: Origin): Uint8Array {
-  const writer = new Writer(ORIGIN_BYTES).u16(cell)
-  return writer
-    .u8(network >>> 16)
-    .u16(network & 0xffff)
-    .u32(joinedAtSeconds)
-    .done()
+  const writer = new Writer(ORIGIN_BYTES)
+  writer.u16(cell)
+  writer.u8(network >>> 16).u16(network & 0xffff)
+  writer.u32(joinedAtSeconds)
+
+  return writer.done()
 }
 
 /** Returns undefined if the metadata is too short. */
@@ -38,8 +39,12 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
     return undefined
   }
 
-  const from = new Reader(metadata)
-  return { cell: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
+  const reader = new Reader(metadata)
+  const cell = reader.u16()
+  const network = (reader.u8() << 16) | reader.u16()
+  const joinedAtSeconds = reader.u32()
+
+  return { cell, network, joinedAtSeconds }
 }
 
 /**
@@ -56,12 +61,14 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
 
 /** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
 export function cellOf(latitude: number, longitude: number): number {
-  if (!(Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180)) {
+  const isValid = Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180
+  if (!isValid) {
     return 0
   }
 
   const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
-  return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
+  const column = Math.floor((longitude + 180) / SQUARE_DEGREES)
+  return 1 + row * COLUMNS + column
 }
 
 /**
@@ -77,13 +84,28 @@ export function distanceKm(one: number, other: number): number {
     return (EARTH_RADIUS_KM * Math.PI) / 2
   }
 
-  const [a, b] = [latitudeOf(one), latitudeOf(other)]
-  const across = radians((((one - 1) % COLUMNS) - ((other - 1) % COLUMNS)) * SQUARE_DEGREES)
-  const cosine = Math.sin(a) * Math.sin(b) + Math.cos(a) * Math.cos(b) * Math.cos(across)
+  // The spherical law of cosines.
+  const latitudeA = centreLatitude(one)
+  const latitudeB = centreLatitude(other)
+  const longitudeDelta = toRadians((columnIndex(one) - columnIndex(other)) * SQUARE_DEGREES)
+  const cosine =
+    Math.sin(latitudeA) * Math.sin(latitudeB) +
+    Math.cos(latitudeA) * Math.cos(latitudeB) * Math.cos(longitudeDelta)
 
+  // Rounding can push the cosine just out of its range.
   return EARTH_RADIUS_KM * Math.acos(Math.max(-1, Math.min(1, cosine)))
 }
 
-const radians = (degrees: number) => (degrees * Math.PI) / 180
-const latitudeOf = (cell: number) =>
-  radians((Math.floor((cell - 1) / COLUMNS) + 0.5) * SQUARE_DEGREES - 90)
+function columnIndex(cell: number): number {
+  return (cell - 1) % COLUMNS
+}
+
+/** Returns the latitude of a grid square's centre, in radians. */
+function centreLatitude(cell: number): number {
+  const row = Math.floor((cell - 1) / COLUMNS)
+  return toRadians((row + 0.5) * SQUARE_DEGREES - 90)
+}
+
+function toRadians(degrees: number): number {
+  return (degrees * Math.PI) / 180
+}

@@ -1,5 +1,5 @@
-// What a frame costs its sender. The room charges these prices, and clients pace themselves by
-// them.
+// Computes how much a frame counts against its sender's rate limits. The room enforces these costs,
+// and clients use the same functions to stay within the limits.
 
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import { FRAME, SESSION_BYTES } from '../wire/frame-registry.ts'
@@ -13,10 +13,14 @@ export function extraTokensOf(frame: Uint8Array, memberCount: () => number): num
     case FRAME.metadata:
     case FRAME.sweep:
       return TOKEN_COST.delivery * memberCount()
+
     case FRAME.awaiting:
+      // Each endpoint that the frame lists costs as much as one delivery.
       return (TOKEN_COST.delivery * frame.length) / (PEER_ID_BYTES + SESSION_BYTES)
+
     case FRAME.passWanted:
       return TOKEN_COST.pass
+
     default:
       return 0
   }

@@ -18,37 +18,46 @@ export { joinSubprotocols } from '../wire/join-request.ts'
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'
-/**
- * A pass that the Worker has just issued to the peer, which the room sends along with the welcome.
- */
+
+/** A pass that the Worker has just issued. The room sends it to the peer with the welcome. */
 export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
 
-export function offeredJoin(offered: string | null | undefined): JoinFrame | undefined {
-  for (const part of (offered ?? '').split(',')) {
-    const token = part.trim()
-    if (!token.startsWith(JOIN_SUBPROTOCOL_PREFIX)) {
-      continue
-    }
+/** The value of the `Sec-WebSocket-Protocol` header, if the request has one. */
+type SubprotocolHeader = string | null | undefined
 
-    const bytes = fromBase64url(token.slice(JOIN_SUBPROTOCOL_PREFIX.length))
-    const frame = bytes && tryDecode(bytes)
-    return frame?.kind === 'join' ? frame : undefined
+/** Returns undefined if the client offers no join, or a malformed one. */
+export function offeredJoin(header: SubprotocolHeader): JoinFrame | undefined {
+  const [encoded] = valuesWithPrefix(header, JOIN_SUBPROTOCOL_PREFIX)
+  if (encoded === undefined) {
+    return undefined
   }
 
-  return undefined
+  const bytes = fromBase64url(encoded)
+  const frame = bytes && tryDecode(bytes)
+  return frame?.kind === 'join' ? frame : undefined
 }
 
 /** Returns undefined unless exactly one pass is offered. */
-export function offeredPass(offered: string | null | undefined): string | undefined {
-  const parts = (offered ?? '').split(',').map((part) => part.trim())
-  const passes = parts.filter((part) => part.startsWith(PASS_SUBPROTOCOL_PREFIX))
-  return passes.length === 1 ? passes[0]?.slice(PASS_SUBPROTOCOL_PREFIX.length) : undefined
+export function offeredPass(header: SubprotocolHeader): string | undefined {
+  const passes = valuesWithPrefix(header, PASS_SUBPROTOCOL_PREFIX)
+  return passes.length === 1 ? passes[0] : undefined
 }
 
 /** Returns true if the client speaks this version of the protocol. */
-export function offersWaypost(offered: string | null | undefined): boolean {
-  return (offered ?? '').split(',').some((part) => part.trim() === SUBPROTOCOL)
+export function offersWaypost(header: SubprotocolHeader): boolean {
+  return splitSubprotocols(header).includes(SUBPROTOCOL)
+}
+
+/** Returns the subprotocols that begin with the prefix, without it. */
+function valuesWithPrefix(header: SubprotocolHeader, prefix: string): string[] {
+  return splitSubprotocols(header)
+    .filter((subprotocol) => subprotocol.startsWith(prefix))
+    .map((subprotocol) => subprotocol.slice(prefix.length))
+}
+
+function splitSubprotocols(header: SubprotocolHeader): string[] {
+  return (header ?? '').split(',').map((subprotocol) => subprotocol.trim())
 }

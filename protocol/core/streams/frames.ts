@@ -7,21 +7,32 @@ import * as t from '../base/codec.ts'
 
 /**
  * The type numbers and layouts. These numbers are distinct from those of all other frames.
- * README.md has an example of each.
+ * Each layout lists its fields with their sizes in bytes. README.md has an example of each frame.
  */
 export const STREAM_FRAME = {
-  open: 0x50, //          4 stream + 1 length + label
-  data: 0x51, //          4 stream + 2 length + bytes
-  end: 0x52, //           4 stream. The sender has finished writing
-  reset: 0x53, // 4 stream + 4 code. The sender aborts its writing side
-  stop: 0x54, // 4 stream + 4 code. The sender has stopped reading the stream
-  refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
-  window: 0x56, // 4 stream + 4 bytes. The peer may send this number of additional bytes
-  // 4 receiver's instance + 4 + 4. All streams numbered below these limits have ended (one limit
-  // for each opener)
+  /** 4 stream + 1 length + label */
+  open: 0x50,
+  /** 4 stream + 2 length + bytes */
+  data: 0x51,
+  /** 4 stream. The sender has finished writing */
+  end: 0x52,
+  /** 4 stream + 4 code. The sender aborts its writing side */
+  reset: 0x53,
+  /** 4 stream + 4 code. The sender has stopped reading the stream */
+  stop: 0x54,
+  /** 4 stream + 1 reason. The stream is not accepted */
+  refuse: 0x55,
+  /** 4 stream + 4 bytes. The peer may send this number of additional bytes */
+  window: 0x56,
+  /**
+   * 4 receiver's instance + 4 limit for the sender's streams + 4 limit for the receiver's. All
+   * streams with numbers below these limits have ended
+   */
   over: 0x57,
-  accept: 0x58, // 4 stream. The receiver will pass the stream to its application
-  confirm: 0x59, // 4 stream. The sender has received all of the peer's data, including its `end`
+  /** 4 stream. The receiver will pass the stream to its application */
+  accept: 0x58,
+  /** 4 stream. The sender has received all of the peer's data, including its `end` */
+  confirm: 0x59,
 } as const
 
 export const STREAM_REFUSAL = {

@@ -8,6 +8,7 @@ import { FRAGMENT_BYTES_MAX } from '../link/limits.ts'
  * stream has to wait for a message to be reassembled. Larger messages are dropped as `too-large`.
  */
 export const STREAMS_MESSAGE_BYTES_MAX = FRAGMENT_BYTES_MAX
+
 /**
  * Maximum number of bytes that a stream queues before it applies backpressure. This is enough to
  * fill one message.

@@ -25,7 +25,7 @@ import { KIB, MIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
-import { MessageBuilder } from './message-builder.ts'
+import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
 /**
@@ -121,12 +121,17 @@ export interface StreamsOptions {
   readonly even: boolean
 }
 
-interface Unsettled {
+/** A message on the lane that the peer has not acknowledged yet. */
+interface UnsettledMessage {
   readonly bytes: number
   readonly senders: readonly Stream[]
 }
 
+/** Stream numbers have 32 bits. */
 const IDS_END = 2 ** 32
+
+/** In place of the receiver's instance number, this addresses whichever instance gets the message. */
+const ANY_INSTANCE = 0
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /**
@@ -136,11 +141,12 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    */
   wakeAtMs: number | undefined
   readonly #instance: number
-  readonly #firstOfPeer: number
+  /** The number of the peer's first stream, 0 or 1. All its streams have the same parity. */
+  readonly #firstRemoteId: number
   readonly #streams = new Map<number, Stream>()
   readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
   readonly #builder = new MessageBuilder()
-  readonly #unsettled = new Map<number, Unsettled>()
+  readonly #unsettled = new Map<number, UnsettledMessage>()
   #unsettledBytes = 0
   /** When the link last acknowledged a message of ours. */
   #settledAtMs = Number.NEGATIVE_INFINITY
@@ -149,23 +155,24 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * queued.
    */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
-  #tokens = 0
-  #peer: number | undefined
+  #lastToken = 0
+  #peerInstance: number | undefined
   /** True if the peer has sent anything since we last abandoned all streams. */
   #isPeerActive = false
   /** True if we must send our instance number to the peer, even when there is no data to send. */
   #helloDue = false
-  #nextOfMine: number
+  #nextLocalId: number
   /** The lowest number that the peer may use for its next stream. */
-  #nextOfPeer: number
-  #mine = 0
+  #nextRemoteId: number
+  /** The number of open streams that we have opened ourselves. */
+  #localCount = 0
   #effects: StreamsEffect[] = []
 
   constructor({ instance, even }: StreamsOptions) {
     this.#instance = instance
-    this.#nextOfMine = even ? 0 : 1
-    this.#firstOfPeer = even ? 1 : 0
-    this.#nextOfPeer = this.#firstOfPeer
+    this.#nextLocalId = even ? 0 : 1
+    this.#firstRemoteId = even ? 1 : 0
+    this.#nextRemoteId = this.#firstRemoteId
   }
 
   get openStreams(): number {
@@ -174,14 +181,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Allocates the number of a new stream, or returns undefined if too many are open. */
   reserve(): number | undefined {
-    if (this.#mine >= STREAMS_MAX || this.#nextOfMine >= IDS_END) {
+    if (this.#localCount >= STREAMS_MAX || this.#nextLocalId >= IDS_END) {
       return undefined
     }
 
-    const id = this.#nextOfMine
-    this.#nextOfMine += 2
-    this.#mine++
-    this.#streams.set(id, new Stream(id, true, this.#pool))
+    const id = this.#nextLocalId
+    this.#nextLocalId += 2
+    this.#localCount++
+    this.#streams.set(id, new Stream(id, 'local', this.#pool))
 
     return id
   }
@@ -191,7 +198,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   isFull(stream: number): boolean {
-    return this.#streams.get(stream)?.full === true
+    return this.#streams.get(stream)?.isFull === true
   }
 
   /** Returns the number of bytes waiting to be sent and the number waiting to be read. */
@@ -213,17 +220,17 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
 
     const isInOurQueue =
-      stream.ready || stream.openDue !== undefined || stream.unsettledMessages > 0
-    const ours = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
-    const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
+      stream.canSend || stream.openDue !== undefined || stream.unsettledMessages > 0
+    const sentAtMs = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
 
-    return isInTheirQueue ? Math.max(ours, this.#peerBusyAtMs) : ours
+    const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
+    return isInTheirQueue ? Math.max(sentAtMs, this.#peerBusyAtMs) : sentAtMs
   }
 
   receive(input: StreamsInput, nowMs: number): readonly StreamsEffect[] {
     this.#effects = []
     this.#receive(input, nowMs)
-    this.#pump(nowMs)
+    this.#sendMessages(nowMs)
 
     return this.#effects
   }
@@ -234,7 +241,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) {
           this.#peerBusyAtMs = nowMs
         }
-        return this.#message(input.message)
+        return this.#receiveMessage(input.message)
 
       case 'settled':
         return this.#settled(input.token, nowMs)
@@ -255,7 +262,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  // ---- calls of the application --------------------------------------------------------------
+  // ---- calls of the application -----------------------------------------------------------------
 
   #applicationCall(
     stream: Stream,
@@ -272,7 +279,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         }
 
         stream.write(input.bytes)
-        return this.#builder.offer(stream)
+        return this.#builder.queueData(stream)
 
       case 'end':
         if (stream.sending !== 'open') {
@@ -280,7 +287,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         }
 
         stream.sending = 'ending'
-        return this.#builder.offer(stream)
+        return this.#builder.queueData(stream)
 
       case 'reset':
         if (stream.sending === 'done') {
@@ -288,21 +295,22 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         }
 
         // Once the `end` frame has been sent, the peer keeps the data, so no `reset` frame is sent.
-        this.#breakOff(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
+        this.#abortSending(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
         this.#builder.queueControl(stream)
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
 
       case 'stop':
         if (stream.receiving === 'open' || stream.confirmDue) {
           stream.stopDue = input.code
         }
 
-        stream.breakOffReceiving()
+        stream.abortReceiving()
         this.#builder.queueControl(stream)
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
 
       case 'accept':
-        stream.isAccepted = stream.acceptDue = true
+        stream.isAccepted = true
+        stream.acceptDue = true
         return this.#builder.queueControl(stream)
 
       case 'refuse':
@@ -315,40 +323,41 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
           this.#builder.queueControl(stream)
         }
 
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
     }
   }
 
-  #breakOff(stream: Stream, code: number | undefined): void {
-    stream.breakOff()
+  /** Stops sending. With a `code`, the peer is notified with a `reset` frame. */
+  #abortSending(stream: Stream, code: number | undefined): void {
+    stream.abortSending()
     stream.resetDue = code
   }
 
-  // ---- messages from the peer ----------------------------------------------------------------
+  // ---- messages from the peer -------------------------------------------------------------------
 
-  #message(bytes: Uint8Array): void {
+  #receiveMessage(bytes: Uint8Array): void {
     if (bytes.length > STREAMS_MESSAGE_BYTES_MAX) {
       return this.#drop('too-large')
     }
 
     const message = unlessMalformed(() => decodeStreams(bytes))
-    if (message === undefined || message.from === 0) {
+    if (message === undefined || message.from === ANY_INSTANCE) {
       return this.#drop('malformed')
     }
 
-    if (message.from !== this.#peer) {
+    if (message.from !== this.#peerInstance) {
       this.#peerInstanceChanged(message.from)
     }
 
     this.#isPeerActive = true
 
-    if (message.to !== 0 && message.to !== this.#instance) {
+    if (message.to !== ANY_INSTANCE && message.to !== this.#instance) {
       this.#helloDue = true
       return this.#drop('stale')
     }
 
     for (const frame of message.frames) {
-      this.#frame(frame)
+      this.#receiveFrame(frame)
     }
   }
 
@@ -358,32 +367,32 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * kept, because their frames were not addressed to a particular instance.
    */
   #peerInstanceChanged(peer: number): void {
-    if (this.#peer !== undefined && this.#isPeerActive) {
+    if (this.#peerInstance !== undefined && this.#isPeerActive) {
       this.#loseAll()
     }
 
-    this.#peer = peer
-    this.#nextOfPeer = this.#firstOfPeer
+    this.#peerInstance = peer
+    this.#nextRemoteId = this.#firstRemoteId
     this.#helloDue = true
   }
 
-  #frame(frame: StreamFrame): void {
+  #receiveFrame(frame: StreamFrame): void {
     if (frame.kind === 'over') {
-      return this.#over(frame)
+      return this.#receiveOver(frame)
     }
 
     if (frame.kind === 'open') {
-      return this.#opened(frame.stream, frame.label)
+      return this.#receiveOpen(frame.stream, frame.label)
     }
 
     const stream = this.#streams.get(frame.stream)
     if (stream === undefined) {
-      return this.#drop(this.#isPast(frame.stream) ? 'stale' : 'unexpected')
+      return this.#drop(this.#wasUsedBefore(frame.stream) ? 'stale' : 'unexpected')
     }
 
     switch (frame.kind) {
       case 'data':
-        return this.#data(stream, frame.bytes)
+        return this.#receiveData(stream, frame.bytes)
 
       case 'end':
         if (stream.receiving === 'done') {
@@ -398,7 +407,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#emit({ kind: 'ended', stream: stream.id })
 
       case 'accept':
-        if (!stream.mine || stream.isAccepted) {
+        if (!stream.isLocal || stream.isAccepted) {
           return this.#drop('unexpected')
         }
 
@@ -412,28 +421,28 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
         stream.sending = 'done'
         this.#emit({ kind: 'acknowledged', stream: stream.id })
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
 
       case 'reset':
         if (stream.receiving === 'done') {
           return this.#drop('stale')
         }
 
-        stream.breakOffReceiving()
+        stream.abortReceiving()
         this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
 
       case 'stop':
         if (stream.sending === 'done') {
           return this.#drop('stale')
         }
 
-        this.#breakOff(stream, undefined)
+        this.#abortSending(stream, undefined)
         this.#fail(stream.id, 'sending', { why: 'stop', code: frame.code })
-        return this.#forgetIfOver(stream)
+        return this.#forgetIfFinished(stream)
 
       case 'refuse':
-        if (!stream.mine) {
+        if (!stream.isLocal) {
           return this.#drop('unexpected')
         }
 
@@ -445,32 +454,33 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
           return this.#drop('stale')
         }
 
-        stream.credit(frame.moreBytes)
-        return this.#builder.offer(stream)
+        stream.addCredit(frame.moreBytes)
+        return this.#builder.queueData(stream)
     }
   }
 
-  #opened(id: number, label: string): void {
-    if (id % 2 !== this.#firstOfPeer) {
+  #receiveOpen(id: number, label: string): void {
+    if (!this.#isRemoteId(id)) {
       return this.#drop('unexpected')
     }
 
-    if (id < this.#nextOfPeer) {
+    if (id < this.#nextRemoteId) {
       return this.#drop('duplicate')
     }
 
-    this.#nextOfPeer = id + 2
+    this.#nextRemoteId = id + 2
 
-    if (this.#streams.size - this.#mine >= STREAMS_MAX) {
+    const remoteCount = this.#streams.size - this.#localCount
+    if (remoteCount >= STREAMS_MAX) {
       this.#drop('over-window')
       return this.#refuse(id, 'too-many')
     }
 
-    this.#streams.set(id, new Stream(id, false, this.#pool))
+    this.#streams.set(id, new Stream(id, 'remote', this.#pool))
     this.#emit({ kind: 'opened', stream: id, label })
   }
 
-  #data(stream: Stream, view: Uint8Array): void {
+  #receiveData(stream: Stream, view: Uint8Array): void {
     if (stream.receiving === 'done') {
       return this.#drop('stale')
     }
@@ -478,8 +488,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (!stream.received(view.length)) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
-      this.#breakOff(stream, stream.sending === 'done' ? undefined : 0)
-      stream.breakOffReceiving()
+      this.#abortSending(stream, stream.sending === 'done' ? undefined : 0)
+      stream.abortReceiving()
       stream.stopDue = 0
       this.#builder.queueControl(stream)
 
@@ -495,8 +505,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * Returns true if a stream with this number has already ended. Late frames for it may still
    * arrive.
    */
-  #isPast(id: number): boolean {
-    return id < (id % 2 === this.#firstOfPeer ? this.#nextOfPeer : this.#nextOfMine)
+  #wasUsedBefore(id: number): boolean {
+    const nextId = this.#isRemoteId(id) ? this.#nextRemoteId : this.#nextLocalId
+    return id < nextId
+  }
+
+  #isRemoteId(id: number): boolean {
+    return id % 2 === this.#firstRemoteId
   }
 
   #refuse(id: number, reason: StreamRefusal): void {
@@ -506,19 +521,22 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  // ---- ending many streams -------------------------------------------------------------------
+  // ---- ending many streams ----------------------------------------------------------------------
 
-  #over({ instance, mineBelow, yoursBelow }: Extract<StreamFrame, { kind: 'over' }>): void {
-    // Stream numbers that refer to another instance do not apply to our streams.
-    const mineToo = instance === this.#instance
+  #receiveOver(frame: Extract<StreamFrame, { kind: 'over' }>): void {
+    // The frame's field names are from the peer's point of view. Its limit for our streams does not
+    // apply if it refers to another instance.
+    const remoteBelow = frame.mineBelow
+    const localBelow = frame.instance === this.#instance ? frame.yoursBelow : 0
+
     for (const stream of this.#streams.values()) {
-      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow) {
+      if (stream.id < (stream.isLocal ? localBelow : remoteBelow)) {
         this.#lose(stream)
       }
     }
 
-    if (mineBelow % 2 === this.#firstOfPeer) {
-      this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
+    if (this.#isRemoteId(remoteBelow)) {
+      this.#nextRemoteId = Math.max(this.#nextRemoteId, remoteBelow)
     }
   }
 
@@ -531,9 +549,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#unsettledBytes = 0
     this.#loseAll()
 
-    const any = this.#nextOfMine > 1 || this.#nextOfPeer > 1 || this.#peer !== undefined
-    const [instance, mineBelow, yoursBelow] = [this.#peer ?? 0, this.#nextOfMine, this.#nextOfPeer]
-    this.#builder.over = any ? { kind: 'over', instance, mineBelow, yoursBelow } : undefined
+    const overFrame: StreamFrame = {
+      kind: 'over',
+      instance: this.#peerInstance ?? ANY_INSTANCE,
+      mineBelow: this.#nextLocalId,
+      yoursBelow: this.#nextRemoteId,
+    }
+    const wasUsed = this.#nextLocalId > 1 || this.#nextRemoteId > 1 || this.#peerInstance !== undefined
+    this.#builder.over = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }
 
@@ -550,8 +573,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#fail(stream.id, 'both', { why: 'lost' })
   }
 
-  #forgetIfOver(stream: Stream): void {
-    if (stream.over) {
+  #forgetIfFinished(stream: Stream): void {
+    if (stream.isFinished) {
       this.#forget(stream)
     }
   }
@@ -561,18 +584,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return
     }
 
-    if (stream.mine) {
-      this.#mine--
+    if (stream.isLocal) {
+      this.#localCount--
     }
 
-    stream.breakOff()
+    stream.abortSending()
     stream.release()
     this.#builder.forget(stream)
   }
 
   // ---- to the lane ------------------------------------------------------------------------------
 
-  #pump(nowMs: number): void {
+  #sendMessages(nowMs: number): void {
     if (this.#unsettled.size === 0) {
       this.wakeAtMs = undefined
     }
@@ -585,40 +608,39 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       const mayCoalesce =
         this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
 
-      // After we have abandoned all streams, the peer may have restarted, so we use the instance
-      // number 0, which every instance accepts.
-      const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
-      const made = this.#builder.next(this.#instance, to, {
-        mayCoalesce,
-        evenEmpty: this.#helloDue,
-      })
-      if (made === undefined) {
+      // After we have abandoned all streams, the peer may have restarted under a new number.
+      const knownPeer = this.#isPeerActive ? this.#peerInstance : undefined
+      const options = { mayCoalesce, allowsEmpty: this.#helloDue }
+      const built = this.#builder.next(this.#instance, knownPeer ?? ANY_INSTANCE, options)
+      if (built === undefined) {
         return
       }
 
       this.#helloDue = false
+      this.#send(built, nowMs)
+    }
+  }
 
-      const { message, senders, drained, maybeEnded } = made
-      if (message.length === STREAMS_MESSAGE_BYTES_MAX) {
-        this.wakeAtMs = nowMs + 1
-      }
+  #send({ message, senders, drained, maybeEnded }: BuiltMessage, nowMs: number): void {
+    if (message.length === STREAMS_MESSAGE_BYTES_MAX) {
+      this.wakeAtMs = nowMs + 1
+    }
 
-      const token = ++this.#tokens
-      this.#unsettled.set(token, { bytes: message.length, senders })
-      this.#unsettledBytes += message.length
-      this.#emit({ kind: 'send', token, message })
+    const token = ++this.#lastToken
+    this.#unsettled.set(token, { bytes: message.length, senders })
+    this.#unsettledBytes += message.length
+    this.#emit({ kind: 'send', token, message })
 
-      for (const stream of senders) {
-        stream.unsettledMessages++
-      }
+    for (const stream of senders) {
+      stream.unsettledMessages++
+    }
 
-      for (const stream of drained) {
-        this.#emit({ kind: 'drained', stream })
-      }
+    for (const stream of drained) {
+      this.#emit({ kind: 'drained', stream })
+    }
 
-      for (const stream of maybeEnded) {
-        this.#forgetIfOver(stream)
-      }
+    for (const stream of maybeEnded) {
+      this.#forgetIfFinished(stream)
     }
   }
 

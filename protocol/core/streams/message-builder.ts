@@ -26,12 +26,13 @@ const REFUSE_BYTES = 6
  * and `window` (9 bytes each); `accept` and `confirm` (5 bytes each).
  */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
+/** The most data that a stream sends in one turn. */
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
 /**
  * Ended streams are purged from the queues once there are at least this many, and they make up half
  * of the entries.
  */
-const GONE_MAX = 1_024
+const FORGOTTEN_MAX = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BYTES = 256
 
@@ -45,6 +46,13 @@ export interface BuiltMessage {
   readonly maybeEnded: readonly Stream[]
 }
 
+interface BuildOptions {
+  /** If only one stream has data, that stream may wait until it can fill a message. */
+  readonly mayCoalesce: boolean
+  /** The header is sent even if there are no frames. */
+  readonly allowsEmpty: boolean
+}
+
 interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
   readonly senders: Stream[]
@@ -54,86 +62,84 @@ interface Draft extends Omit<BuiltMessage, 'message'> {
 
 export class MessageBuilder {
   readonly refusals = new Queue<{ readonly id: number; readonly reason: StreamRefusal }>()
+  /** An `over` frame for the next message. */
   over: StreamFrame | undefined
-  readonly #urgent = new Queue<Stream>()
-  readonly #ring = new Queue<Stream>()
-  #gone = 0
+  /** The streams that have control frames to send. */
+  readonly #controlQueue = new Queue<Stream>()
+  /** The streams that have data to send, in the order of their turns. */
+  readonly #dataQueue = new Queue<Stream>()
+  /** The number of streams that have ended in the queues since the last purge. */
+  #forgottenCount = 0
 
   /** Schedules the stream's pending control frames. */
   queueControl(stream: Stream): void {
-    if (stream.urgent || !stream.owes) {
+    if (stream.isControlQueued || !stream.hasControlFrames) {
       return
     }
 
-    stream.urgent = true
-    this.#urgent.push(stream)
+    stream.isControlQueued = true
+    this.#controlQueue.push(stream)
   }
 
   /** Schedules the stream for a turn, if it has data to send. */
-  offer(stream: Stream): void {
-    if (stream.isScheduled || !stream.ready) {
+  queueData(stream: Stream): void {
+    if (stream.isDataQueued || !stream.canSend) {
       return
     }
 
-    stream.isScheduled = true
-    this.#ring.push(stream)
+    stream.isDataQueued = true
+    this.#dataQueue.push(stream)
   }
 
   /**
    * Marks an ended stream. Its queue entries are skipped, and purged once there are many of them.
    */
   forget(stream: Stream): void {
-    stream.gone = true
+    stream.isForgotten = true
 
-    if (!stream.urgent && !stream.isScheduled) {
+    if (!stream.isControlQueued && !stream.isDataQueued) {
       return
     }
 
-    if (++this.#gone < GONE_MAX || this.#gone * 2 < this.#urgent.length + this.#ring.length) {
+    this.#forgottenCount++
+    const queuedCount = this.#controlQueue.length + this.#dataQueue.length
+    if (this.#forgottenCount < FORGOTTEN_MAX || this.#forgottenCount * 2 < queuedCount) {
       return
     }
 
-    this.#gone = 0
-    this.#urgent.retain(({ gone }) => !gone)
-    this.#ring.retain(({ gone }) => !gone)
+    this.#forgottenCount = 0
+    this.#controlQueue.retain(({ isForgotten }) => !isForgotten)
+    this.#dataQueue.retain(({ isForgotten }) => !isForgotten)
   }
 
   clear(): void {
     this.refusals.clear()
-    this.#urgent.clear()
-    this.#ring.clear()
-    this.#gone = 0
+    this.#controlQueue.clear()
+    this.#dataQueue.clear()
+    this.#forgottenCount = 0
   }
 
-  /**
-   * Returns the next message, if there is anything to send. If `mayCoalesce` is true and only one
-   * stream has data, that stream waits until it can fill a message. With `evenEmpty`, the header is
-   * sent even if there are no frames.
-   */
-  next(
-    from: number,
-    to: number,
-    how: { mayCoalesce: boolean; evenEmpty: boolean },
-  ): BuiltMessage | undefined {
-    const head = this.#ring.at(0)
-    const waits = how.mayCoalesce && this.#mayWait()
-    const isLarge = !waits && head !== undefined && head.pendingBytes > TURN_BYTES / 2
+  /** Returns the next message from one instance to another, if there is anything to send. */
+  next(from: number, to: number, options: BuildOptions): BuiltMessage | undefined {
+    const head = this.#dataQueue.at(0)
+    const isCoalescing = options.mayCoalesce && this.#mayWait()
+    const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
-    writeStreamsHeader(from, to, writer)
 
+    writeStreamsHeader(from, to, writer)
     if (this.over !== undefined) {
       writeStreamFrame(this.over, writer)
+      this.over = undefined
     }
 
-    this.over = undefined
     this.#writeRefusals(draft)
-
-    if (this.#writeControlFrames(draft) && !waits) {
+    const wroteAllControlFrames = this.#writeControlFrames(draft)
+    if (wroteAllControlFrames && !isCoalescing) {
       this.#writeTurns(draft)
     }
 
-    if (writer.length === HEADER_BYTES && !how.evenEmpty) {
+    if (writer.length === HEADER_BYTES && !options.allowsEmpty) {
       return undefined
     }
 
@@ -141,7 +147,7 @@ export class MessageBuilder {
   }
 
   #writeRefusals({ writer }: Draft): void {
-    while (STREAMS_MESSAGE_BYTES_MAX - writer.length >= REFUSE_BYTES) {
+    while (freeBytes(writer) >= REFUSE_BYTES) {
       const refusal = this.refusals.shift()
       if (refusal === undefined) {
         return
@@ -156,15 +162,15 @@ export class MessageBuilder {
    * stream's `open` frame must come first.
    */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
-    for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
-      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) {
+    for (let stream = this.#controlQueue.at(0); stream !== undefined; stream = this.#controlQueue.at(0)) {
+      if (freeBytes(writer) < CONTROL_BYTES_MAX) {
         return false
       }
 
-      this.#urgent.shift()
-      stream.urgent = false
+      this.#controlQueue.shift()
+      stream.isControlQueued = false
 
-      if (stream.gone) {
+      if (stream.isForgotten) {
         continue
       }
 
@@ -206,31 +212,35 @@ export class MessageBuilder {
       writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
     }
 
-    stream.openDue = stream.resetDue = stream.stopDue = undefined
-    stream.windowDue = stream.acceptDue = false
+    stream.openDue = undefined
+    stream.resetDue = undefined
+    stream.stopDue = undefined
+    stream.windowDue = false
+    stream.acceptDue = false
   }
 
+  /** True if a single stream has data, and would not fill a message with it. */
   #mayWait(): boolean {
-    const [head, second] = [this.#ring.at(0), this.#ring.at(1)]
-    if (head === undefined || second !== undefined) {
+    const head = this.#dataQueue.at(0)
+    if (head === undefined || this.#dataQueue.length > 1) {
       return false
     }
 
-    return head.pendingBytes < TURN_BYTES && !head.full && !head.endReady
+    return head.pendingBytes < TURN_BYTES && !head.isFull && !head.canSendEnd
   }
 
   #writeTurns(draft: Draft): void {
-    for (let stream = this.#ring.at(0); stream !== undefined; stream = this.#ring.at(0)) {
-      if (!stream.gone && !this.#writeTurn(stream, draft)) {
+    for (let stream = this.#dataQueue.at(0); stream !== undefined; stream = this.#dataQueue.at(0)) {
+      if (!stream.isForgotten && !this.#writeTurn(stream, draft)) {
         return
       }
 
-      this.#ring.shift()
-      stream.isScheduled = false
+      this.#dataQueue.shift()
+      stream.isDataQueued = false
       stream.turnBytes = 0
 
-      if (!stream.gone) {
-        this.offer(stream)
+      if (!stream.isForgotten) {
+        this.queueData(stream)
       }
     }
   }
@@ -241,26 +251,26 @@ export class MessageBuilder {
       stream.turnBytes = TURN_BYTES
     }
 
-    const space = STREAMS_MESSAGE_BYTES_MAX - writer.length - DATA_HEADER_BYTES
+    const space = freeBytes(writer) - DATA_HEADER_BYTES
     if (space <= 0) {
       return false
     }
 
     const bytes = Math.min(stream.sendableBytes, stream.turnBytes, space)
     if (bytes > 0) {
-      const full = stream.full
+      const wasFull = stream.isFull
       writeDataHeader(stream.id, bytes, writer)
       stream.moveTo(writer, bytes)
       stream.turnBytes -= bytes
       senders.push(stream)
 
-      if (full && !stream.full) {
+      if (wasFull && !stream.isFull) {
         drained.push(stream.id)
       }
     }
 
-    if (stream.endReady) {
-      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < END_BYTES) {
+    if (stream.canSendEnd) {
+      if (freeBytes(writer) < END_BYTES) {
         return false
       }
 
@@ -273,4 +283,8 @@ export class MessageBuilder {
 
     return stream.sendableBytes === 0 || stream.turnBytes === 0
   }
+}
+
+function freeBytes(writer: Writer): number {
+  return STREAMS_MESSAGE_BYTES_MAX - writer.length
 }

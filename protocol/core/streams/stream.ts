@@ -25,7 +25,7 @@ const STREAM_WINDOW_GROWTH = 8
 /**
  * The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory.
  */
-const PIECE_BYTES = 64
+const PIECE_OVERHEAD_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
 /** The number of bytes by which a link's stream windows can still grow in total. */
@@ -35,7 +35,8 @@ export interface GrowthPool {
 
 export class Stream {
   readonly id: number
-  readonly mine: boolean
+  /** True if this side opened the stream. */
+  readonly isLocal: boolean
   /**
    * `ending` means that the application has finished writing, but some data is still queued.
    * `unconfirmed` means that the `end` frame was sent, and the peer has not confirmed it yet.
@@ -59,18 +60,19 @@ export class Stream {
   confirmDue = false
 
   /** True while the stream is queued to send control frames. */
-  urgent = false
+  isControlQueued = false
   /** True while the stream is queued to send data. */
-  isScheduled = false
+  isDataQueued = false
   /** True if the stream has ended. Queues skip it. */
-  gone = false
+  isForgotten = false
   /** How many bytes are left in the stream's current turn. */
   turnBytes = 0
 
   readonly #pending = new Queue<Uint8Array>()
   /** How many bytes of the first queued write have been sent. */
-  #taken = 0
+  #sentOfFirstPiece = 0
   #pendingBytes = 0
+  /** Bytes that we may still send. */
   #creditBytes = STREAM_WINDOW_BYTES_MIN
 
   readonly #pool: GrowthPool
@@ -79,29 +81,33 @@ export class Stream {
   #remainingBytes = STREAM_WINDOW_BYTES_MIN
   #unreadBytes = 0
 
-  constructor(id: number, mine: boolean, pool: GrowthPool) {
+  constructor(id: number, opener: 'local' | 'remote', pool: GrowthPool) {
     this.id = id
-    this.mine = mine
+    this.isLocal = opener === 'local'
     this.#pool = pool
   }
+
+  // ---- sending ----------------------------------------------------------------------------------
 
   get pendingBytes(): number {
     return this.#pendingBytes
   }
 
-  get full(): boolean {
-    return this.#pendingBytes + this.#pending.length * PIECE_BYTES > STREAM_PENDING_BYTES_MAX
+  /** True if the application should wait before it writes more. */
+  get isFull(): boolean {
+    return this.#pendingBytes + this.#pending.length * PIECE_OVERHEAD_BYTES > STREAM_PENDING_BYTES_MAX
   }
 
   get sendableBytes(): number {
     return Math.min(this.#pendingBytes, this.#creditBytes)
   }
 
-  get ready(): boolean {
-    return this.sendableBytes > 0 || this.endReady
+  /** True if data or the `end` frame can be sent now. */
+  get canSend(): boolean {
+    return this.sendableBytes > 0 || this.canSendEnd
   }
 
-  get endReady(): boolean {
+  get canSendEnd(): boolean {
     return this.sending === 'ending' && this.#pendingBytes === 0
   }
 
@@ -114,7 +120,7 @@ export class Stream {
     this.#pendingBytes += piece.length
   }
 
-  credit(moreBytes: number): void {
+  addCredit(moreBytes: number): void {
     this.#creditBytes = Math.min(CREDIT_BYTES_MAX, this.#creditBytes + moreBytes)
   }
 
@@ -123,29 +129,32 @@ export class Stream {
     this.#pendingBytes -= bytes
     this.#creditBytes -= bytes
 
-    for (let left = bytes; left > 0; ) {
+    let remaining = bytes
+    while (remaining > 0) {
       const piece = this.#pending.at(0) as Uint8Array
-      const length = Math.min(left, piece.length - this.#taken)
-      writer.bytes(piece.subarray(this.#taken, this.#taken + length))
-      left -= length
-      this.#taken += length
+      const length = Math.min(remaining, piece.length - this.#sentOfFirstPiece)
+      writer.bytes(piece.subarray(this.#sentOfFirstPiece, this.#sentOfFirstPiece + length))
+      remaining -= length
+      this.#sentOfFirstPiece += length
 
-      if (this.#taken < piece.length) {
+      if (this.#sentOfFirstPiece < piece.length) {
         return
       }
 
       this.#pending.shift()
-      this.#taken = 0
+      this.#sentOfFirstPiece = 0
     }
   }
 
   /** Stops sending and discards the queued data, without an `end` frame. */
-  breakOff(): void {
+  abortSending(): void {
     this.sending = 'done'
     this.#pending.clear()
     this.#pendingBytes = 0
-    this.#taken = 0
+    this.#sentOfFirstPiece = 0
   }
+
+  // ---- receiving --------------------------------------------------------------------------------
 
   get unreadBytes(): number {
     return this.#unreadBytes
@@ -189,7 +198,7 @@ export class Stream {
   }
 
   /** Stops receiving, and drops unread data. */
-  breakOffReceiving(): void {
+  abortReceiving(): void {
     this.receiving = 'done'
     this.#unreadBytes = 0
     this.windowDue = false
@@ -206,11 +215,13 @@ export class Stream {
     return this.#windowBytes - this.#remainingBytes - this.#unreadBytes
   }
 
+  // ---- control frames ---------------------------------------------------------------------------
+
   get mayConfirm(): boolean {
-    return this.mine || this.isAccepted
+    return this.isLocal || this.isAccepted
   }
 
-  get owes(): boolean {
+  get hasControlFrames(): boolean {
     return (
       this.openDue !== undefined ||
       this.resetDue !== undefined ||
@@ -222,8 +233,8 @@ export class Stream {
   }
 
   /** True if both directions have ended and nothing is left to send. */
-  get over(): boolean {
+  get isFinished(): boolean {
     const hasEnded = this.sending === 'done' && this.receiving === 'done'
-    return hasEnded && this.#unreadBytes === 0 && !this.owes && !this.confirmDue
+    return hasEnded && this.#unreadBytes === 0 && !this.hasControlFrames && !this.confirmDue
   }
 }

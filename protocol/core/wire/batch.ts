@@ -19,26 +19,27 @@ export const MESSAGE_BYTES_MAX = 65_535
  */
 export const BATCH_FRAMES_MAX = 64
 
-const LENGTH_BYTES = 2
+/** In a batch, each frame is preceded by its length. */
+export const FRAME_LENGTH_BYTES = 2
 
 /**
  * Returns the frames of a message, as views of it. Throws a WireError if a batch is empty, nested
  * or too long.
  */
 export function framesOf(message: Uint8Array): readonly Uint8Array[] {
-  if (message[0] !== FRAME.batch) {
-    if (message.length === 0) {
-      throw new WireError('empty')
-    }
+  if (message.length === 0) {
+    throw new WireError('empty')
+  }
 
+  if (message[0] !== FRAME.batch) {
     return [message]
   }
 
-  const from = new Reader(message.subarray(1))
+  const reader = new Reader(message.subarray(1))
   const frames: Uint8Array[] = []
 
-  while (from.remaining > 0) {
-    const frame = from.bytes(from.u16())
+  while (reader.remaining > 0) {
+    const frame = reader.bytes(reader.u16())
     if (frame.length === 0) {
       throw new WireError('empty')
     }
@@ -57,13 +58,14 @@ export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   return frames
 }
 
+/** Like `framesOf`, but returns undefined if the message is malformed. */
 export function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefined {
   return unlessMalformed(() => framesOf(message))
 }
 
 /** A frame as a list of byte arrays that have not been concatenated yet. */
 export type Pieces = readonly Uint8Array[]
-type Frame = Uint8Array | Pieces
+type EncodedFrame = Uint8Array | Pieces
 
 /**
  * Packs the frames, in order, into as few messages as possible. A frame that is alone in its
@@ -71,13 +73,17 @@ type Frame = Uint8Array | Pieces
  */
 export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
   const messages: Uint8Array[] = []
-  for (let from = 0; from < frames.length; ) {
-    const { to, bytes } = fitting(frames, from, MESSAGE_BYTES_MAX)
-    const isAlone = to - from === 1
-    messages.push(
-      isAlone ? (frames[from] as Uint8Array) : join(frames, from, to, new Uint8Array(bytes)),
-    )
-    from = to
+  let start = 0
+
+  while (start < frames.length) {
+    const { end, bytes } = measureBatch(frames, start, MESSAGE_BYTES_MAX)
+    if (end - start === 1) {
+      messages.push(frames[start] as Uint8Array)
+    } else {
+      messages.push(writeMessage(frames, start, end, new Uint8Array(bytes)))
+    }
+
+    start = end
   }
 
   return messages
@@ -92,47 +98,49 @@ export function packMessage(
   bytesMax: number,
   allocate: (bytes: number) => Uint8Array<ArrayBuffer>,
 ): { readonly message: Uint8Array; readonly count: number } {
-  const { to, bytes } = fitting(frames, 0, bytesMax)
-  return { message: join(frames, 0, to, allocate(bytes)), count: to }
+  const { end, bytes } = measureBatch(frames, 0, bytesMax)
+  const message = writeMessage(frames, 0, end, allocate(bytes))
+  return { message, count: end }
 }
 
 /**
- * Finds the frames that fit into one message, starting at `from`. Returns the index after the last
- * frame that fits, and the message's length.
+ * Finds the frames that fit into one message, beginning at `start`. Returns the index after the
+ * last frame that fits, and the length of a batch of these frames.
  */
-function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
-  let to = from
-  let bytes = 1
+function measureBatch(frames: readonly EncodedFrame[], start: number, bytesMax: number) {
+  let end = start
+  let bytes = 1 // The batch's type.
 
-  while (to < frames.length && to - from < BATCH_FRAMES_MAX) {
-    const more = LENGTH_BYTES + lengthOf(frames[to] as Frame)
-    if (to > from && bytes + more > bytesMax) {
+  while (end < frames.length && end - start < BATCH_FRAMES_MAX) {
+    const frameBytes = FRAME_LENGTH_BYTES + frameLength(frames[end] as EncodedFrame)
+    if (end > start && bytes + frameBytes > bytesMax) {
       break
     }
 
-    bytes += more
-    to++
+    bytes += frameBytes
+    end++
   }
 
-  return { to, bytes }
+  return { end, bytes }
 }
 
-function join(
-  frames: readonly Frame[],
-  from: number,
-  to: number,
+/** Writes a single frame as it is, and several as a batch. */
+function writeMessage(
+  frames: readonly EncodedFrame[],
+  start: number,
+  end: number,
   buffer: Uint8Array<ArrayBuffer>,
 ): Uint8Array {
   const writer = new Writer(buffer)
-  const isBatch = to - from > 1
+  const isBatch = end - start > 1
   if (isBatch) {
     writer.u8(FRAME.batch)
   }
 
-  for (let i = from; i < to; i++) {
-    const frame = frames[i] as Frame
+  for (let index = start; index < end; index++) {
+    const frame = frames[index] as EncodedFrame
     if (isBatch) {
-      writer.u16(lengthOf(frame))
+      writer.u16(frameLength(frame))
     }
 
     if (frame instanceof Uint8Array) {
@@ -147,7 +155,7 @@ function join(
   return writer.done()
 }
 
-function lengthOf(frame: Frame): number {
+function frameLength(frame: EncodedFrame): number {
   if (frame instanceof Uint8Array) {
     return frame.length
   }

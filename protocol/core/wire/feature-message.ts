@@ -9,10 +9,14 @@ const MESSAGE = t.prefixed(
   t.record({ feature: t.sized(t.text, t.u8), bytes: t.rest }),
 )
 
+/** The type of the message, and the length of the feature's name. */
+const HEADER_BYTES = 2
+
 export type FeatureMessage = t.Infer<typeof MESSAGE>
 
 export function encodeFeatureMessage(message: FeatureMessage): Uint8Array {
-  return t.encode(MESSAGE, message, 2 + message.feature.length + message.bytes.length)
+  const expectedBytes = HEADER_BYTES + message.feature.length + message.bytes.length
+  return t.encode(MESSAGE, message, expectedBytes)
 }
 
 /**

@@ -6,6 +6,7 @@ import { nameOf, WireError } from '../base/bytes.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import {
+  ADDRESS_AT,
   DECLINE,
   FRAME,
   LANE,
@@ -44,7 +45,10 @@ const FLAG_LAST = 8
 /** This codec is written by hand for speed, because the frame carries all application data. */
 const linkData: t.Codec<LinkDataFrame> = {
   write: (frame, to) => {
-    const flags = LANE[frame.lane] | (frame.first ? FLAG_FIRST : 0) | (frame.last ? FLAG_LAST : 0)
+    const firstFlag = frame.first ? FLAG_FIRST : 0
+    const lastFlag = frame.last ? FLAG_LAST : 0
+    const flags = LANE[frame.lane] | firstFlag | lastFlag
+
     to.u32(frame.epoch).u8(flags).u32(frame.seq).u32(frame.base).bytes(frame.fragment)
   },
   read: (from) => {
@@ -69,6 +73,7 @@ const linkData: t.Codec<LinkDataFrame> = {
 
 const peer = t.bytes(PEER_ID_BYTES)
 const session = t.bytes(SESSION_BYTES)
+
 export const ROSTER_MEMBER = t.record({
   address: t.u32,
   peer,
@@ -80,16 +85,17 @@ export const ROSTER_MEMBER = t.record({
    * members have the same value. It is 0 while the member is reconnecting.
    */
   connectedAtMs: t.u48,
-  /** Opaque to the room, and fixed for the member's stay. */
+  /** Opaque to the room, and fixed until the member leaves. */
   credentials: t.sized(t.rest, t.u8),
   metadata: t.sized(t.rest),
 })
+
 const member = ROSTER_MEMBER
 const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 const forwarded = { address: t.u32, payload: t.rest }
-const description = { connection: t.u32, round: t.u32, sdp: t.text }
+const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
-/** What a client tells a room about its stay. Other objects have no use for it. */
+/** The part of a join with which a client begins or resumes a membership. Only rooms use it. */
 const stay = t.record({
   /** The log that the client has read up to `position`, or 0 if it wants no replay. */
   logId: t.u48,
@@ -120,9 +126,11 @@ const join: t.Codec<Join> = {
   read: (from) => {
     const start = joinStart.read(from)
     const bytes = stayBytes.read(from)
-    const optional = bytes.length > 0 && { stay: t.decode(stay, bytes) }
+    if (bytes.length === 0) {
+      return { ...start, metadata: from.rest() }
+    }
 
-    return { ...start, ...optional, metadata: from.rest() }
+    return { ...start, stay: t.decode(stay, bytes), metadata: from.rest() }
   },
 }
 
@@ -191,8 +199,8 @@ const FRAMES = t.union(
     linkDatagram: { data: t.rest },
     linkPing: { token: t.u32 },
     linkPong: { token: t.u32 },
-    offer: description,
-    answer: description,
+    offer: sessionDescription,
+    answer: sessionDescription,
     candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
     decline: { connection: t.u32, reason: t.code(DECLINE) },
   },
@@ -236,7 +244,7 @@ export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
 
   const view = new DataView(frame.buffer, frame.byteOffset, PAYLOAD_AT)
   view.setUint8(0, FRAME.relay)
-  view.setUint32(1, address)
+  view.setUint32(ADDRESS_AT, address)
 
   return frame
 }

@@ -6,16 +6,19 @@ import { toBase64url } from '../base/encoding.ts'
 
 /** The WebSocket subprotocol of this version. */
 export const SUBPROTOCOL = 'waypost.1'
+
 /**
  * Prefix of the second subprotocol, which holds the `join` frame in base64url. Sending the join
  * with the upgrade request saves a round trip.
  */
 export const JOIN_SUBPROTOCOL_PREFIX = 'waypost.join.'
+
 /**
  * Prefix of the third subprotocol, which holds the pass. Sending the pass in a header keeps it out
  * of logged URLs.
  */
 export const PASS_SUBPROTOCOL_PREFIX = 'waypost.pass.'
+
 export const WIRE_VERSION = 1
 export const JOIN_FRAME_TYPE = 0x10
 export const SESSION_BYTES = 16
@@ -57,10 +60,11 @@ export function writeJoin(
 ): void {
   const stayBytes = new Writer()
   if (stay !== undefined) {
-    const u48 = (value: number) => stayBytes.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32)
-    u48(stay.logId).u32(stay.position)
-    u48(stay.audience)
-    u48(stay.term).bytes(stay.credentials)
+    writeU48(stay.logId, stayBytes)
+    stayBytes.u32(stay.position)
+    writeU48(stay.audience, stayBytes)
+    writeU48(stay.term, stayBytes)
+    stayBytes.bytes(stay.credentials)
   }
 
   if (hello.length > 0xffff || stayBytes.length > 0xff) {
@@ -71,4 +75,8 @@ export function writeJoin(
   to.u16(hello.length).bytes(hello)
   to.u8(stayBytes.length).bytes(stayBytes.done())
   to.bytes(metadata)
+}
+
+function writeU48(value: number, to: Writer): void {
+  to.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32)
 }

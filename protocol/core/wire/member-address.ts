@@ -3,7 +3,8 @@
 // reaching the next member that gets the same slot.
 
 export function addressOf(slot: number, session: Uint8Array): number {
-  return ((slot << 16) | ((session[0] ?? 0) << 8) | (session[1] ?? 0)) >>> 0
+  const sessionTag = ((session[0] ?? 0) << 8) | (session[1] ?? 0)
+  return ((slot << 16) | sessionTag) >>> 0
 }
 
 export function slotOf(address: number): number {

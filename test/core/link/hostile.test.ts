@@ -33,7 +33,7 @@ const DATA: LinkDataFrame = {
   base: 0,
   fragment: new Uint8Array(),
 }
-const newLane = () => new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 }, false)
+const newLane = () => new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 })
 const ACK: FrameOf<'linkAck'> = {
   kind: 'linkAck',
   epoch: 1,

@@ -26,7 +26,7 @@ it.each([
   { event: 'the sender abandons them', next: frame(3, 3), delivered: [3] },
 ])('releases the window that early fragments occupy when $event', ({ next, delivered }) => {
   const unread = { bytes: 0 }
-  const lane = new ReceivingLane({ next: 0, rejected: [] }, unread, false)
+  const lane = new ReceivingLane({ next: 0, rejected: [] }, unread)
   lane.take(frame(1, 0))
   lane.take(frame(2, 0))
   expect(lane.windowBytes).toBe(LINK_WINDOW_BYTES - 2 * COST)

@@ -31,7 +31,7 @@ const hashesOf = (members: readonly Member[]) => members.map(({ entry }) => entr
 
 /** Makes a member hand out a key of its own making, whatever it is asked for. */
 function supply(room: KeyRoom, supplier: Member, founders: string[], added: string[] = []) {
-  const chain = KeyChain.found(TAG, room.randomBytes(32), founders)
+  const chain = KeyChain.create(TAG, room.randomBytes(32), founders)
   for (const member of added) {
     chain.admit(member)
   }

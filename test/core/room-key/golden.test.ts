@@ -16,7 +16,7 @@ const secret = new Uint8Array(32).fill(5)
 const [ada, bob, cy] = await Promise.all([party(1, { passwordKey }), party(2), party(3)])
 const founders = [ada.hash, bob.hash].sort()
 
-const chain = KeyChain.found(TAG, secret, founders)
+const chain = KeyChain.create(TAG, secret, founders)
 const firstKey = chain.newest
 chain.admit(cy.hash)
 

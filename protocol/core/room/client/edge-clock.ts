@@ -27,6 +27,7 @@ export class EdgeClock {
     this.#pingedAtMs ??= nowMs
   }
 
+  /** Records the edge's answer. A pong has no timestamp, and yields only a round-trip time. */
   answered(nowMs: number, edgeMs?: number): void {
     if (this.#pingedAtMs !== undefined) {
       this.#roundTripMs = Math.min(this.#roundTripMs ?? Infinity, nowMs - this.#pingedAtMs)
@@ -40,7 +41,10 @@ export class EdgeClock {
 
   /** Never goes backwards: after a correction, it stands still until the estimate catches up. */
   read(nowMs: number): number {
-    const estimateMs = nowMs + Math.max(...this.#offsetsMs) + (this.#roundTripMs ?? 0) / 2
+    const bestOffsetMs = Math.max(...this.#offsetsMs)
+    const oneWayMs = (this.#roundTripMs ?? 0) / 2
+    const estimateMs = nowMs + bestOffsetMs + oneWayMs
+
     this.#latestMs = Math.max(this.#latestMs, estimateMs)
     return this.#latestMs
   }

@@ -47,6 +47,10 @@ const DEPARTURES: Readonly<Record<LeftReason, Departure>> = {
   revoked: 'revoked',
 }
 
+/** The frames that have a position in the log. */
+const ENTRY_KINDS = ['joined', 'left', 'logged', 'appended', 'revoked'] as const
+type EntryFrame = FrameOf<(typeof ENTRY_KINDS)[number]>
+
 export class LogReader {
   readonly roster = new Roster()
   /** The id is 0 until we first enter the room. */
@@ -61,16 +65,17 @@ export class LogReader {
     this.#dropsLostMembers = dropsLostMembers
   }
 
-  /** `frames` are all that the socket has received, up to the last part of the roster. */
+  /** Applies everything that a new socket has received, up to the last part of the roster. */
   enter(welcome: WelcomeFrame, frames: readonly Frame[], nowMs: number): LogEvent[] {
     const listed = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
-    const resumption = this.#resumptionOf(welcome, frames.filter(isEntry).length)
+    const resumption = this.#compareLogs(welcome, frames.filter(isEntry).length)
     if (resumption.log === 'new') {
       this.roster.logReplaced(nowMs)
       this.self = undefined
     }
 
     const replayed = this.#replay(frames, listed)
+
     const { logId, position, address, joinPosition, connectedAtMs } = welcome
     this.log.id = logId
     this.log.position = position
@@ -81,21 +86,23 @@ export class LogReader {
     const described = rights.flatMap((frame) => this.roster.setAccess(frame))
 
     const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isDropped(entry))
-    const matched = this.roster.match(others)
-    const awaited = this.roster
-      .awaited()
-      .map((member) => ({ kind: 'reachChanged', member }) as const)
+    const reconciled = this.roster.reconcile(others)
 
-    return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...matched, ...awaited]
+    // After a restart, the members that have not returned yet are unreachable.
+    const awaited = this.roster.awaited()
+    const unreachable = awaited.map((member): RosterChange => ({ kind: 'reachChanged', member }))
+
+    return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...reconciled, ...unreachable]
   }
 
+  /** Applies a frame that arrives after we have entered the room. */
   read(frame: RosterFrame): LogEvent[] {
     if (!isEntry(frame)) {
       return this.#update(frame)
     }
 
     // The room skips no entry on an open socket, but we do not rely on that.
-    const position = positionOf(frame)
+    const position = logPosition(frame)
     const hasGap = position > this.log.position + 1
     this.log.position = position
 
@@ -103,76 +110,91 @@ export class LogReader {
     return hasGap ? [{ kind: 'resumed', resumption: { log: 'same', hasGap } }, ...events] : events
   }
 
-  #resumptionOf(welcome: WelcomeFrame, replayed: number): Resumption {
+  /** The log has a gap if fewer entries were replayed than its positions have advanced. */
+  #compareLogs(welcome: WelcomeFrame, replayedCount: number): Resumption {
     if (this.log.id === 0) {
       // If an earlier welcome was lost, we have been a member for longer than we knew.
       return { log: 'first', hasGap: welcome.position > welcome.joinPosition }
     }
 
     if (this.log.id === welcome.logId) {
-      return { log: 'same', hasGap: replayed !== welcome.position - this.log.position }
+      return { log: 'same', hasGap: replayedCount !== welcome.position - this.log.position }
     }
 
-    return { log: 'new', hasGap: replayed !== welcome.position }
+    return { log: 'new', hasGap: replayedCount !== welcome.position }
   }
 
   #replay(frames: readonly Frame[], listed: readonly RosterMember[]): LogEvent[] {
-    const listedAt = new Map(listed.map((entry) => [entry.address, entry]))
+    const listedByAddress = new Map(listed.map((entry) => [entry.address, entry]))
+
     return frames.flatMap((frame) => {
-      if (frame.kind === 'access') {
-        return this.roster.setAccess(frame)
-      }
+      switch (frame.kind) {
+        case 'access':
+          return this.roster.setAccess(frame)
 
-      if (frame.kind === 'joined') {
-        // The log has no metadata.
-        const current = listedAt.get(frame.member.address)
-        const isCurrent = current?.joinPosition === frame.member.joinPosition
-        return this.#join({ ...frame.member, ...(isCurrent && { metadata: current.metadata }) })
-      }
+        case 'joined': {
+          // The log has no metadata, so we take it from the roster if the member is still there.
+          const { member } = frame
+          const current = listedByAddress.get(member.address)
+          const isStillListed = current?.joinPosition === member.joinPosition
+          return this.#join(isStillListed ? { ...member, metadata: current.metadata } : member)
+        }
 
-      if (frame.kind === 'logged') {
-        return [...this.#recoverSender(frame, listedAt.get(frame.address)), ...this.#apply(frame)]
-      }
+        case 'logged': {
+          const recovered = this.#recoverSender(frame, listedByAddress.get(frame.address))
+          return [...recovered, ...this.#apply(frame)]
+        }
 
-      return isEntry(frame) ? this.#apply(frame) : []
+        default:
+          return isEntry(frame) ? this.#apply(frame) : []
+      }
     })
   }
 
   /** If the log has lost the join of a frame's sender, the roster may still identify the sender. */
   #recoverSender(frame: FrameOf<'logged'>, listed: RosterMember | undefined): RosterChange[] {
     const isSender = listed !== undefined && listed.joinPosition < frame.position
-    const isKnown = this.roster.at(frame.address)?.joinPosition === listed?.joinPosition
-    return isSender && !isKnown && !this.#isOwn(listed) ? this.roster.see(listed) : []
-  }
-
-  #apply(frame: EntryFrame): LogEvent[] {
-    if (frame.kind === 'joined') {
-      return this.#join(frame.member)
-    }
-
-    const { position } = frame
-    if (frame.kind === 'appended') {
-      return [logged({ kind: 'appended', position, token: frame.token })]
-    }
-
-    if (frame.kind === 'revoked') {
-      return [logged({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
-    }
-
-    const member = this.roster.at(frame.address)
-    if (frame.kind === 'logged') {
-      return member === undefined
-        ? [{ kind: 'drop', reason: 'unknown-peer' }]
-        : [logged({ kind: 'frame', position, member, payload: frame.payload })]
-    }
-
-    if (member === undefined) {
+    if (!isSender || this.#isOwn(listed)) {
       return []
     }
 
-    const departure = DEPARTURES[frame.reason]
-    const entry = logged({ kind: 'leave', position, member, departure })
-    return [entry, ...this.roster.leave(frame.address, departure)]
+    const isKnown = this.roster.at(frame.address)?.joinPosition === listed.joinPosition
+    return isKnown ? [] : this.roster.see(listed)
+  }
+
+  #apply(frame: EntryFrame): LogEvent[] {
+    const position = logPosition(frame)
+
+    switch (frame.kind) {
+      case 'joined':
+        return this.#join(frame.member)
+
+      case 'appended':
+        return [logged({ kind: 'appended', position, token: frame.token })]
+
+      case 'revoked':
+        return [logged({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
+
+      case 'logged': {
+        const member = this.roster.at(frame.address)
+        if (member === undefined) {
+          return [{ kind: 'drop', reason: 'unknown-peer' }]
+        }
+
+        return [logged({ kind: 'frame', position, member, payload: frame.payload })]
+      }
+
+      case 'left': {
+        const member = this.roster.at(frame.address)
+        if (member === undefined) {
+          return []
+        }
+
+        const departure = DEPARTURES[frame.reason]
+        const entry = logged({ kind: 'leave', position, member, departure })
+        return [entry, ...this.roster.leave(frame.address, departure)]
+      }
+    }
   }
 
   #join(entry: RosterMember): LogEvent[] {
@@ -182,6 +204,7 @@ export class LogReader {
       return [logged({ kind: 'ownJoin', position })]
     }
 
+    // The roster ignores an entry whose session belongs to another peer.
     const changes = this.roster.see(entry)
     const member = this.roster.at(entry.address)
     const isAccepted = member !== undefined && equalBytes(member.session, entry.session)
@@ -194,11 +217,11 @@ export class LogReader {
       case 'reconnecting':
         return this.#dropsLostMembers
           ? this.roster.leave(frame.address, 'timeout')
-          : this.roster.miss(frame.address)
+          : this.roster.markAbsent(frame.address)
       case 'returned':
         return this.#isOwn(frame.member) ? [] : this.roster.see(frame.member)
       case 'metadata':
-        return this.roster.describe(frame.address, frame.metadata)
+        return this.roster.setMetadata(frame.address, frame.metadata)
       case 'access':
         return this.roster.setAccess(frame)
     }
@@ -213,9 +236,6 @@ export class LogReader {
   }
 }
 
-const ENTRY_KINDS = ['joined', 'left', 'logged', 'appended', 'revoked'] as const
-type EntryFrame = FrameOf<(typeof ENTRY_KINDS)[number]>
-
 function isEntry(frame: Frame): frame is EntryFrame {
   return ENTRY_KINDS.some((kind) => kind === frame.kind)
 }
@@ -224,7 +244,7 @@ function isAccess(frame: Frame): frame is FrameOf<'access'> {
   return frame.kind === 'access'
 }
 
-function positionOf(frame: EntryFrame): number {
+function logPosition(frame: EntryFrame): number {
   return frame.kind === 'joined' ? frame.member.joinPosition : frame.position
 }
 

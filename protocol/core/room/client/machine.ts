@@ -51,8 +51,14 @@ const GRACE_SWEEP_INTERVAL_MS = 1_000
  * ask for no replay. It may be more than our connection can download within the join timeout.
  */
 const UNFINISHED_REPLAYS_MAX = 2
-/** After a restart, this many of the first members to return tell the room whom they await. */
+/** After a restart, this many of the first members to return report whom they still await. */
 const WITNESSES = 3
+/**
+ * A frame sent within this time after a message from the room is usually an acknowledgement, which
+ * gets no response. The socket has just proved to be alive, so we skip the early ping. Sending that
+ * ping would double the cost of receiving a message.
+ */
+const REPLY_MS = 100
 
 export interface RoomClientConfig {
   readonly peer: Uint8Array
@@ -96,7 +102,7 @@ export type RoomClientInput =
   | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
   /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
   | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
-  /** Sets our credentials. This must precede `start`, because they are fixed for the stay. */
+  /** Sets our credentials. This must precede `start`, because they are fixed until we leave. */
   | { readonly kind: 'identify'; readonly credentials: Uint8Array; readonly audience: number }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
   /**
@@ -145,13 +151,6 @@ export type RoomClientEffect =
 
 export type EndReason = 'left' | SocketEnd
 
-/**
- * A frame sent within this time after a message from the room is usually an acknowledgement, which
- * gets no response. The socket has just proved to be alive, so we skip the early ping. Sending that
- * ping would double the cost of receiving a message.
- */
-const REPLY_MS = 100
-
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster: Roster
   readonly outgoing = new SendQueue()
@@ -176,10 +175,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #graceEndsMs = new Map<number, number>()
   #graceSweptAtMs = Number.NEGATIVE_INFINITY
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
-  #needsTime = false
+  #needsClockSync = false
   #nowMs = 0
   #receivedAtMs = Number.NEGATIVE_INFINITY
-  #unreported = 0
+  /** The bytes that we have read since our last `drained` report. */
+  #unreportedBytes = 0
   #effects: RoomClientEffect[] = []
 
   constructor(config: RoomClientConfig) {
@@ -192,7 +192,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
       do: (effect) => (effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect)),
       connect: (socket, pass) => this.#connect(socket, pass),
-      replacePing: (socket) => this.#sweep(socket),
+      replacePing: (socket) => this.#sweepInsteadOfPing(socket),
       wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
       interrupted: () => this.#interrupted(),
       ended: (reason) => this.#ended(reason),
@@ -238,21 +238,21 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       return undefined
     }
 
-    const times: (number | undefined)[] = [this.#socket.wakeAtMs]
+    let next = this.#socket.wakeAtMs
     if (this.state === 'joined') {
-      times.push(this.#sendAtMs, this.#graceSweepAtMs, this.roster.awaitedUntilMs)
+      next = Math.min(next, this.#sendAtMs, this.#graceSweepAtMs, this.roster.awaitedUntilMs)
     }
 
-    const next = Math.min(...times.filter((time) => time !== undefined))
-    return next === Number.POSITIVE_INFINITY ? undefined : next
+    return next === NEVER ? undefined : next
   }
 
   /**
-   * When the next queued frames can be sent. Undefined if there are none, or if they are waiting
-   * for a pong.
+   * When the next queued frames can be sent. `NEVER` if there are none, or if they are waiting for
+   * a pong.
    */
-  get #sendAtMs(): number | undefined {
-    return this.#window.available > 0 ? this.outgoing.wakeAtMs() : undefined
+  get #sendAtMs(): number {
+    const isWindowOpen = this.#window.available > 0
+    return isWindowOpen ? (this.outgoing.wakeAtMs() ?? NEVER) : NEVER
   }
 
   get #graceSweepAtMs(): number {
@@ -278,7 +278,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #receive(input: RoomClientInput, nowMs: number): void {
     switch (input.kind) {
       case 'socketMessage':
-        return this.#message(input, nowMs)
+        return this.#receiveMessage(input, nowMs)
 
       case 'socketText':
         if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
@@ -289,25 +289,17 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#flush(nowMs)
 
       case 'relay':
-      case 'signal': {
-        const { kind, to, payload } = input
-        const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
-        if (address === undefined) {
-          return this.#emit({ kind: 'drop', reason: 'no-such-member' })
-        }
-
-        if (kind === 'relay') {
-          return this.outgoing.push(relayInPlace(address, payload))
-        }
-
-        return this.outgoing.push(encode({ kind, address, payload }), true)
-      }
+      case 'signal':
+        return this.#sendToMember(input.kind, input.to, input.payload)
 
       case 'broadcast':
         return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
 
       case 'append':
-        return this.state === 'joined' ? this.outgoing.push(encode(input)) : undefined
+        if (this.state === 'joined') {
+          this.outgoing.push(encode(input))
+        }
+        return
 
       case 'identify':
         this.#credentials = input.credentials
@@ -316,16 +308,17 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       case 'describe':
         this.#metadata = input.metadata
-
         if (this.state === 'joined') {
-          this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
+          this.#sendMetadata()
         }
-
         return
 
       case 'pageHidden':
         this.#flush(nowMs, FINAL_MESSAGES)
-        return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
+        if (this.state === 'joined') {
+          this.#socket.renew(nowMs, { isLeaving: true })
+        }
+        return
 
       case 'endOfTurn':
         return this.#flush(nowMs)
@@ -339,38 +332,40 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         this.#socket.close()
         return this.#ended('left')
 
+      case 'networkChanged':
+        this.#needsClockSync = true
+        return this.#socket.receive(input, nowMs)
+
       default:
-        this.#needsTime ||= input.kind === 'networkChanged'
         return this.#socket.receive(input, nowMs)
     }
   }
 
+  // ---- the socket -------------------------------------------------------------------------------
+
   #connect(socket: number, pass: string): void {
-    const { peer, sessionSecret: session } = this.#config
-    const metadata = this.#metadata
     this.#entryFrames = []
     this.#window = new SendWindow()
-    this.#unreported = 0
-    this.#joinedMetadata = metadata
+    this.#unreportedBytes = 0
+    this.#joinedMetadata = this.#metadata
     this.#lastWelcome = undefined
 
-    // The hello is left empty here. The host may replace it with the first handshake message.
-    const hello = new Uint8Array()
-    const stay = this.#stay()
     const join: JoinFrame = {
       kind: 'join',
       version: WIRE_VERSION,
-      peer,
-      session,
-      hello,
-      stay,
-      metadata,
+      peer: this.#config.peer,
+      session: this.#config.sessionSecret,
+      // The host may replace the empty hello with the first handshake message.
+      hello: new Uint8Array(),
+      stay: this.#describeMembership(),
+      metadata: this.#metadata,
     }
 
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
-  #stay(): NonNullable<JoinFrame['stay']> {
+  /** Returns the part of the join from which the room continues our membership. */
+  #describeMembership(): NonNullable<JoinFrame['stay']> {
     const wantsReplay =
       !this.#config.dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
     return {
@@ -390,14 +385,24 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#entryFrames = []
     this.#graceEndsMs.clear()
     this.roster.socketLost()
-    this.outgoing.socketGone()
+    this.outgoing.clear()
   }
+
+  #ended(reason: EndReason): void {
+    this.outgoing.clear()
+
+    const hasLostAccess = reason === 'blacklisted' || reason === 'not-allowed'
+    this.#emitEvents(this.roster.departAll(hasLostAccess ? 'revoked' : 'left'))
+    this.#emit({ kind: 'ended', reason })
+  }
+
+  // ---- timers, pings and sweeps -----------------------------------------------------------------
 
   #wake(nowMs: number): void {
     this.#socket.wake(nowMs)
 
     if (this.state === 'joined' && nowMs >= this.roster.awaitedUntilMs) {
-      this.#changed(this.roster.departAwaited())
+      this.#emitEvents(this.roster.departAwaited())
     }
 
     if (nowMs >= this.#graceSweepAtMs) {
@@ -423,8 +428,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
+  /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    return this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
+    return this.roster.size > 0 && this.#config.random() * (this.roster.presentCount + 1) <= SWEEPERS
   }
 
   #ping(socket: number): void {
@@ -434,36 +440,28 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /**
-   * A room has no timers, so its members send `sweep` requests to make it remove members that have
-   * gone silent. The request replaces a ping and therefore adds no cost. Like a ping, the request
-   * bypasses the send queue. The queue leaves enough of the rate limit unused to allow for that.
-   * While a ping is unanswered, we always sweep instead of pinging again, because the send window
-   * could not tell two pongs apart.
+   * Sends a `sweep` in place of a ping, or returns false if an ordinary ping will do.
+   *
+   * A room has no timers, so it relies on sweeps to remove the members that have gone silent. Like
+   * a ping, a sweep bypasses the send queue, which leaves enough of the rate limit unused for that.
    */
-  #sweep(socket: number): boolean {
-    if (!this.#isOurTurnToSweep() && !this.#window.awaitsPong && !this.#needsTime) {
+  #sweepInsteadOfPing(socket: number): boolean {
+    // While a ping is unanswered we always sweep, because the send window cannot tell pongs apart.
+    const shouldSweep = this.#isOurTurnToSweep() || this.#window.awaitsPong || this.#needsClockSync
+    if (!shouldSweep) {
       return false
     }
 
-    this.#needsTime = false
+    this.#needsClockSync = false
     this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
 
     return true
   }
 
-  #ended(reason: EndReason): void {
-    this.outgoing.socketGone()
-    this.#changed(
-      this.roster.departAll(
-        reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left',
-      ),
-    )
+  // ---- receiving --------------------------------------------------------------------------------
 
-    this.#emit({ kind: 'ended', reason })
-  }
-
-  #message(message: Extract<RoomClientInput, { kind: 'socketMessage' }>, nowMs: number): void {
+  #receiveMessage(message: Extract<RoomClientInput, { kind: 'socketMessage' }>, nowMs: number): void {
     const { socket, bytes, receivedAtMs = nowMs } = message
     if (!this.#socket.received(socket)) {
       return
@@ -476,31 +474,32 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
 
-    for (const each of frames) {
+    for (const encoded of frames) {
       if (this.state === 'ended') {
         return
       }
 
-      this.#unreported += each.length
+      this.#unreportedBytes += encoded.length
 
-      const frame = tryDecode(each)
+      const frame = tryDecode(encoded)
       if (frame === undefined) {
         this.#emit({ kind: 'drop', reason: 'malformed' })
       } else {
-        this.#frame(frame, nowMs)
+        this.#receiveFrame(frame, nowMs)
       }
     }
 
-    if (this.#unreported >= READ_REPORT_BYTES && this.state === 'joined') {
-      this.#sendUrgently({ kind: 'drained', bytes: this.#unreported })
-      this.#unreported = 0
+    if (this.#unreportedBytes >= READ_REPORT_BYTES && this.state === 'joined') {
+      this.#sendUrgently({ kind: 'drained', bytes: this.#unreportedBytes })
+      this.#unreportedBytes = 0
     }
 
     this.#flush(nowMs)
   }
 
-  #frame(frame: Frame, nowMs: number): void {
-    if (this.state === 'connecting' && frame.kind !== 'pass' && frame.kind !== 'refusal') {
+  #receiveFrame(frame: Frame, nowMs: number): void {
+    const isAboutSocket = frame.kind === 'pass' || frame.kind === 'refusal'
+    if (this.state === 'connecting' && !isAboutSocket) {
       return this.#receiveWhileEntering(frame, nowMs)
     }
 
@@ -514,7 +513,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'returned':
       case 'metadata':
       case 'access':
-        return this.#read(frame, nowMs)
+        return this.#receiveRosterFrame(frame, nowMs)
 
       case 'relay':
       case 'signal':
@@ -525,7 +524,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         }
 
         if (frame.kind === 'broadcast') {
-          this.#senders.note(frame.address, nowMs)
+          this.#senders.record(frame.address, nowMs)
         }
 
         return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
@@ -562,22 +561,24 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    */
   #banned(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
-    const { socket } = this.#socket
-    const code = CLOSE_CODE_BASE + REFUSAL.blacklisted
 
+    const { socket } = this.#socket
     if (socket !== undefined) {
+      const code = CLOSE_CODE_BASE + REFUSAL.blacklisted
       this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
     }
   }
 
-  #read(frame: RosterFrame, nowMs: number): void {
+  #receiveRosterFrame(frame: RosterFrame, nowMs: number): void {
     if (frame.kind === 'metadata') {
       // Every newcomer publishes its presence once, which does not make it an active sender.
       const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
       if (isUpdate) {
-        this.#senders.note(frame.address, nowMs)
+        this.#senders.record(frame.address, nowMs)
       }
-    } else if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
+    }
+
+    if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
       this.#graceEndsMs.set(frame.address, nowMs + frame.graceMs)
     } else if (frame.kind === 'returned') {
       this.#graceEndsMs.delete(frame.member.address)
@@ -586,11 +587,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
-    this.#changed(this.#reader.read(frame), hello)
+    this.#emitEvents(this.#reader.read(frame), hello)
   }
 
   #receiveWhileEntering(frame: Frame, nowMs: number): void {
     this.#entryFrames.push(frame)
+
     if (frame.kind === 'welcome') {
       this.#lastWelcome = frame
       this.#clock.welcomed(frame.nowMs, this.#receivedAtMs)
@@ -604,19 +606,21 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#entryFrames = []
     this.#unfinishedReplays = 0
     this.#highestTerm = Math.max(this.#highestTerm, welcome.connectedAtMs)
+
     this.#socket.joined(welcome.keepAliveMs, nowMs)
-    this.outgoing.allow(
+    this.outgoing.setRates(
       { perSecond: welcome.tokensPerSecond, burst: welcome.tokensBurst },
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
 
     const again = this.log.id !== 0
     const knownBefore = this.roster.size
-    this.#changed(this.#reader.enter(welcome, frames, nowMs))
+    this.#emitEvents(this.#reader.enter(welcome, frames, nowMs))
 
-    // The room replays what we send from now on only to those whom a member has named.
+    // After a restart, the room replays its new log only to endpoints that some member has named.
     const awaited = this.roster.awaited()
-    const isWitness = awaited.length > 0 && knownBefore - awaited.length < WITNESSES
+    const returnedCount = knownBefore - awaited.length
+    const isWitness = awaited.length > 0 && returnedCount < WITNESSES
     if (isWitness && !this.#config.dropsLostMembers) {
       this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
     }
@@ -631,14 +635,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     if (this.#joinedMetadata !== this.#metadata) {
-      this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+      this.#sendMetadata()
     }
 
     this.#flush(nowMs)
   }
 
   /** `hello` is the first handshake message of a member that has just joined. */
-  #changed(events: readonly LogEvent[], hello?: Uint8Array): void {
+  #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
     for (const event of events) {
       if (event.kind === 'arrived' || event.kind === 'returned') {
         this.#highestTerm = Math.max(this.#highestTerm, event.member.connectedAtMs)
@@ -648,8 +652,27 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
+  // ---- sending ----------------------------------------------------------------------------------
+
+  #sendToMember(kind: 'relay' | 'signal', to: string, payload: Uint8Array): void {
+    const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
+    if (address === undefined) {
+      return this.#emit({ kind: 'drop', reason: 'no-such-member' })
+    }
+
+    if (kind === 'relay') {
+      this.outgoing.push(relayInPlace(address, payload))
+    } else {
+      this.#sendUrgently({ kind, address, payload })
+    }
+  }
+
+  #sendMetadata(): void {
+    this.outgoing.push(encode({ kind: 'metadata', address: 0, metadata: this.#metadata }))
+  }
+
   #sendUrgently(frame: Frame): void {
-    this.outgoing.push(encode(frame), true)
+    this.outgoing.pushUrgent(encode(frame))
   }
 
   #pause(retryAfterMs: number, nowMs: number): void {
@@ -657,7 +680,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     // The dropped message may have contained our metadata or an append.
     if (this.#joinedMetadata !== this.#metadata) {
-      this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+      this.#sendMetadata()
     }
 
     this.#emit({ kind: 'throttled' })
@@ -673,20 +696,19 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       return
     }
 
-    const isSending = (this.#sendAtMs ?? Number.POSITIVE_INFINITY) <= nowMs
-
-    // A sweep request is not billed separately if it travels in the same WebSocket message as other
-    // frames.
-    if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
+    // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
+    // a little early when we are sending anyway.
+    const isSending = this.#sendAtMs <= nowMs
+    const everyMemberSweeps = this.roster.presentCount < SWEEPERS
+    if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)
     }
 
-    for (const message of this.outgoing.take(
-      this.roster.present + 1,
-      nowMs,
-      this.#window.available + extraMessages,
-    )) {
+    const memberCount = this.roster.presentCount + 1
+    const limit = this.#window.available + extraMessages
+
+    for (const message of this.outgoing.take(memberCount, nowMs, limit)) {
       this.#window.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
 

@@ -8,7 +8,7 @@ export class RecentSenders {
   /** When each address last sent something, oldest first. */
   readonly #sentAtMs = new Map<number, number>()
 
-  note(address: number, nowMs: number): void {
+  record(address: number, nowMs: number): void {
     this.#sentAtMs.delete(address)
     this.#sentAtMs.set(address, nowMs)
     this.#expire(nowMs)

@@ -95,15 +95,31 @@ export class Roster {
     return this.#byAddress.get(address)
   }
 
+  /**
+   * Throws if our endpoint lacks a right, because the other members would silently drop its
+   * messages.
+   */
+  requireRight(
+    { connectionId }: Pick<KnownMember, 'connectionId'>,
+    right: keyof typeof DENIED,
+  ): void {
+    if (lacks({ access: this.access.get(connectionId) }, DENIED[right])) {
+      throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
+    }
+  }
+
   /** Number of members that can be reached now. */
-  get present(): number {
+  get presentCount(): number {
     return this.#present.size
   }
 
   /** When we give up on the members that have not returned since a restart, if there are any. */
   get awaitedUntilMs(): number {
-    return this.#byAddress.size < this.size ? this.#awaitedUntilMs : NEVER
+    const hasAwaited = this.#byAddress.size < this.size
+    return hasAwaited ? this.#awaitedUntilMs : NEVER
   }
+
+  // ---- changes that the edge reports ------------------------------------------------------------
 
   /** Adds or updates a member. */
   see(entry: RosterMember): RosterChange[] {
@@ -134,22 +150,22 @@ export class Roster {
   }
 
   /** Makes the list equal to the edge's, apart from members that we await after a restart. */
-  match(entries: readonly RosterMember[]): RosterChange[] {
+  reconcile(entries: readonly RosterMember[]): RosterChange[] {
     const listed = new Set(entries.map(({ session }) => toBase64url(session)))
-    const gone = [...this.#byAddress.values()].filter((each) => !listed.has(each.connectionId))
+    const gone = [...this.#byAddress.values()].filter((member) => !listed.has(member.connectionId))
     const departures = gone.map((member) => this.#depart(member, 'timeout'))
 
-    return [...departures, ...entries.flatMap((entry) => this.#match(entry))]
+    return [...departures, ...entries.flatMap((entry) => this.#reconcileEntry(entry))]
   }
 
-  #match(entry: RosterMember): RosterChange[] {
+  #reconcileEntry(entry: RosterMember): RosterChange[] {
     const known = this.at(entry.address)
     const isUpToDate =
       known?.attendance === 'present' &&
       known.connectedAtMs === entry.connectedAtMs &&
       known.joinPosition === entry.joinPosition
 
-    return isUpToDate ? this.describe(entry.address, entry.metadata) : this.see(entry)
+    return isUpToDate ? this.setMetadata(entry.address, entry.metadata) : this.see(entry)
   }
 
   #add(connectionId: string, entry: RosterMember): RosterChange[] {
@@ -169,18 +185,18 @@ export class Roster {
     }
 
     this.#byConnection.set(connectionId, member)
-    return [...this.#place(member, entry), { kind: 'arrived', member }]
+    return [...this.#assignAddress(member, entry), { kind: 'arrived', member }]
   }
 
   #update(member: KnownMember, entry: RosterMember): RosterChange[] {
-    const displaced = this.#place(member, entry)
+    const displaced = this.#assignAddress(member, entry)
     const kind = member.attendance === 'present' ? 'returned' : 'reachChanged'
-    return [...displaced, { kind, member }, ...this.describe(member.address, entry.metadata)]
+    return [...displaced, { kind, member }, ...this.setMetadata(member.address, entry.metadata)]
   }
 
-  /** Gives the member its place, and removes any other member that had the address before. */
-  #place(member: KnownMember, entry: RosterMember): RosterChange[] {
-    this.#vacate(member)
+  /** Moves the member to the entry's address, and removes any other member that had it before. */
+  #assignAddress(member: KnownMember, entry: RosterMember): RosterChange[] {
+    this.#releaseAddress(member)
     const displaced = this.leave(entry.address, 'timeout')
 
     member.address = entry.address
@@ -202,7 +218,7 @@ export class Roster {
   }
 
   /** Records that the member has lost its socket. */
-  miss(address: number): RosterChange[] {
+  markAbsent(address: number): RosterChange[] {
     const member = this.#byAddress.get(address)
     if (member === undefined) {
       return []
@@ -215,7 +231,7 @@ export class Roster {
     return [{ kind: 'reachChanged', member }]
   }
 
-  describe(address: number, metadata: Uint8Array): RosterChange[] {
+  setMetadata(address: number, metadata: Uint8Array): RosterChange[] {
     const member = this.#byAddress.get(address)
     if (member === undefined || equalBytes(member.metadata, metadata)) {
       return []
@@ -223,19 +239,6 @@ export class Roster {
 
     member.metadata = metadata.slice()
     return [{ kind: 'described', member }]
-  }
-
-  /**
-   * Throws if our endpoint lacks a right, because the other members would silently drop its
-   * messages.
-   */
-  requireRight(
-    { connectionId }: Pick<KnownMember, 'connectionId'>,
-    right: keyof typeof DENIED,
-  ): void {
-    if (lacks({ access: this.access.get(connectionId) }, DENIED[right])) {
-      throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
-    }
   }
 
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
@@ -257,6 +260,9 @@ export class Roster {
     return isSame ? [] : [{ kind: 'described', member }]
   }
 
+  // ---- lost sockets and restarts ----------------------------------------------------------------
+
+  /** Records that our own socket is lost, so we no longer know who is present. */
   socketLost(): void {
     for (const member of this.#present) {
       member.attendance = 'unconfirmed'
@@ -299,12 +305,12 @@ export class Roster {
   #depart(member: KnownMember, departure: Departure): RosterChange {
     this.#byConnection.delete(member.connectionId)
     this.access.delete(member.connectionId)
-    this.#vacate(member)
+    this.#releaseAddress(member)
 
     return { kind: 'departed', member, departure }
   }
 
-  #vacate(member: KnownMember): void {
+  #releaseAddress(member: KnownMember): void {
     this.#present.delete(member)
     if (this.#byAddress.get(member.address) === member) {
       this.#byAddress.delete(member.address)

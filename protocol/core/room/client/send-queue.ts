@@ -1,14 +1,15 @@
-// Queues frames for a room. It batches them into messages, sends urgent ones first and unreliable
-// ones last, and stays
-// within the room's rate limits. The room therefore refuses nothing, unless the network delivers
-// several seconds' worth of messages at once. The send window (send-window.ts) limits the size of
-// such a backlog.
+// Queues the frames that a client sends to a room, and batches them into messages. Urgent frames go
+// first, and unreliable ones last.
+//
+// The queue stays within the room's rate limits. The room therefore refuses nothing, unless the
+// network delivers several seconds' worth of messages at once. The send window (send-window.ts)
+// limits the size of such a backlog.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
-import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batch.ts'
+import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, FRAME_LENGTH_BYTES, messagesOf } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'
@@ -32,19 +33,20 @@ const BURST_SHARE = 0.5
  * Maximum token cost of a message. It equals the cost of a full batch of relayed frames. Only a
  * message with a single expensive frame may cost more.
  */
-const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
+const BATCH_TOKENS_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
 /** Maximum number of queued unreliable broadcasts. Beyond it, the oldest one is dropped. */
 const UNRELIABLE_FRAMES_MAX = 64
 
-interface Part {
+/** The frames that are planned for the next message. They stay queued until it is sent. */
+interface Batch {
   readonly frames: Uint8Array[]
   /** The queue that each frame came from. Frames are always taken from the front. */
-  readonly from: Queue<Uint8Array>[]
+  readonly sources: Queue<Uint8Array>[]
   bytes: number
   /** The bytes that the room charges, which are more than `bytes` for appends. */
   chargedBytes: number
-  price: number
+  tokens: number
 }
 
 export class SendQueue {
@@ -58,8 +60,8 @@ export class SendQueue {
   #isRelayedOverdue = false
   #bytes = 0
   #relayedCost = 0
-  #tokens: Rate = { perSecond: 1, burst: 1 }
-  #bytesRate: Rate = { perSecond: 1, burst: 1 }
+  #tokenRate: Rate = { perSecond: 1, burst: 1 }
+  #byteRate: Rate = { perSecond: 1, burst: 1 }
   #tokensPaidUntilMs = FULL
   #bytesPaidUntilMs = FULL
   #notBeforeMs = 0
@@ -72,30 +74,36 @@ export class SendQueue {
    * Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count,
    * because the room may remember them.
    */
-  allow(tokens: Rate, bytes: Rate): void {
-    this.#tokens = prudent(tokens)
-    this.#bytesRate = prudent(bytes)
+  setRates(tokens: Rate, bytes: Rate): void {
+    this.#tokenRate = withSafetyMargins(tokens)
+    this.#byteRate = withSafetyMargins(bytes)
   }
 
-  push(frame: Uint8Array, urgent = false): void {
-    if (frame[0] === FRAME.metadata) {
-      this.#bytes -= this.#metadata.shift()?.length ?? 0
-      this.#metadata.push(frame)
-    } else if (urgent) {
-      this.#urgent.push(frame)
-    } else if (frame[0] !== FRAME.relay || this.#relayedCost <= WAITING_BYTES_MAX) {
-      this.#relayed.push(frame)
-      this.#relayedCost += costOf(frame)
-    } else {
+  /** Queues a frame behind the other reliable ones. Metadata replaces the queued metadata. */
+  push(frame: Uint8Array): void {
+    if (frame[0] === FRAME.relay && this.#relayedCost > WAITING_BYTES_MAX) {
       return
+    }
+
+    if (frame[0] === FRAME.metadata) {
+      this.#dropOldest(this.#metadata)
+      this.#metadata.push(frame)
+    } else {
+      this.#relayed.push(frame)
+      this.#relayedCost += memoryCost(frame)
     }
 
     this.#bytes += frame.length
   }
 
+  pushUrgent(frame: Uint8Array): void {
+    this.#urgent.push(frame)
+    this.#bytes += frame.length
+  }
+
   pushUnreliable(frame: Uint8Array): void {
     if (this.#unreliable.length === UNRELIABLE_FRAMES_MAX) {
-      this.#bytes -= this.#unreliable.shift()?.length ?? 0
+      this.#dropOldest(this.#unreliable)
     }
 
     this.#unreliable.push(frame)
@@ -111,7 +119,7 @@ export class SendQueue {
    * Drops all frames, because they were meant for the lost socket. Their senders retransmit
    * anything that is not acknowledged.
    */
-  socketGone(): void {
+  clear(): void {
     this.#urgent.clear()
     this.#metadata.clear()
     this.#relayed.clear()
@@ -121,36 +129,35 @@ export class SendQueue {
   }
 
   /** Returns the messages that can be sent now, but no more than `limit`. */
-  take(members: number, nowMs: number, limit = Number.POSITIVE_INFINITY): Uint8Array[] {
+  take(memberCount: number, nowMs: number, limit = Number.POSITIVE_INFINITY): Uint8Array[] {
     const messages: Uint8Array[] = []
-    while (this.#ready && nowMs >= this.#notBeforeMs && messages.length < limit) {
-      const part = this.#nextPart(members, nowMs)
-      const tokens = take(this.#tokensPaidUntilMs, this.#tokens, part.price, nowMs)
-      const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.chargedBytes, nowMs)
-      if (!tokens.ok || !room.ok) {
-        const waitMs = Math.max(
-          tokens.ok ? 0 : tokens.retryAfterMs,
-          room.ok ? 0 : room.retryAfterMs,
-        )
-        this.#notBeforeMs = nowMs + Math.max(1, waitMs)
+
+    while (this.#hasFrames && nowMs >= this.#notBeforeMs && messages.length < limit) {
+      const batch = this.#planBatch(memberCount, nowMs)
+      const tokens = take(this.#tokensPaidUntilMs, this.#tokenRate, batch.tokens, nowMs)
+      const bytes = take(this.#bytesPaidUntilMs, this.#byteRate, batch.chargedBytes, nowMs)
+
+      if (!tokens.ok || !bytes.ok) {
+        const tokenWaitMs = tokens.ok ? 0 : tokens.retryAfterMs
+        const byteWaitMs = bytes.ok ? 0 : bytes.retryAfterMs
+        this.#notBeforeMs = nowMs + Math.max(1, tokenWaitMs, byteWaitMs)
         break
       }
 
       this.#tokensPaidUntilMs = tokens.paidUntilMs
-      this.#bytesPaidUntilMs = room.paidUntilMs
-      this.#remove(part)
-      messages.push(...messagesOf(part.frames))
+      this.#bytesPaidUntilMs = bytes.paidUntilMs
+      this.#dequeue(batch)
+      messages.push(...messagesOf(batch.frames))
     }
 
     return messages
   }
 
   wakeAtMs(): number | undefined {
-    return this.#ready ? this.#notBeforeMs : undefined
+    return this.#hasFrames ? this.#notBeforeMs : undefined
   }
 
-  /** True if any frames are queued. */
-  get #ready(): boolean {
+  get #hasFrames(): boolean {
     return this.#bytes > 0
   }
 
@@ -159,13 +166,14 @@ export class SendQueue {
    * limit would not delay the message. Metadata goes before relayed frames, but not twice in a row,
    * so that a moving cursor cannot starve reliable messages.
    */
-  #nextPart(members: number, nowMs: number): Part {
-    const part: Part = {
+  #planBatch(memberCount: number, nowMs: number): Batch {
+    // The first byte of a batch is its type.
+    const batch: Batch = {
       frames: [],
-      from: [],
+      sources: [],
       bytes: 1,
       chargedBytes: 1,
-      price: TOKEN_COST.message,
+      tokens: TOKEN_COST.message,
     }
 
     const queues = this.#isRelayedOverdue
@@ -173,77 +181,67 @@ export class SendQueue {
       : [this.#urgent, this.#metadata, this.#relayed, this.#unreliable]
 
     for (const queue of queues) {
-      const affordableAtMs = part.frames.length > 0 ? nowMs : undefined
+      const hasMoreUrgentFrames = batch.frames.length > 0
+
       for (const frame of queue) {
-        if (!this.#add(part, frame, queue, members, affordableAtMs)) {
-          return part
+        const isFirst = batch.frames.length === 0
+        const bytes = batch.bytes + FRAME_LENGTH_BYTES + frame.length
+        const chargedBytes =
+          batch.chargedBytes + FRAME_LENGTH_BYTES + frame.length + extraBytesOf(frame)
+        const frameTokens = isFirst ? 0 : TOKEN_COST.batchedFrame
+        const tokens = batch.tokens + frameTokens + extraTokensOf(frame, () => memberCount)
+
+        const fits =
+          batch.frames.length < BATCH_FRAMES_MAX &&
+          bytes <= MESSAGE_BYTES_MAX &&
+          tokens <= BATCH_TOKENS_MAX
+        if (!isFirst && !fits) {
+          return batch
         }
+
+        if (hasMoreUrgentFrames && !this.#canAfford(tokens, chargedBytes, nowMs)) {
+          return batch
+        }
+
+        batch.frames.push(frame)
+        batch.sources.push(queue)
+        batch.bytes = bytes
+        batch.chargedBytes = chargedBytes
+        batch.tokens = tokens
       }
     }
 
-    return part
+    return batch
   }
 
-  /** Returns false if the frame does not fit into the message, or costs too much. */
-  #add(
-    part: Part,
-    frame: Uint8Array,
-    from: Queue<Uint8Array>,
-    members: number,
-    affordableAtMs?: number,
-  ): boolean {
-    const alone = part.frames.length === 0
-    const bytes = part.bytes + 2 + frame.length
-    const chargedBytes = part.chargedBytes + 2 + frame.length + extraBytesOf(frame)
-    const extra = extraTokensOf(frame, () => members)
-    const price = part.price + (alone ? 0 : TOKEN_COST.batchedFrame) + extra
-
-    if (!alone) {
-      if (
-        part.frames.length === BATCH_FRAMES_MAX ||
-        bytes > MESSAGE_BYTES_MAX ||
-        price > PART_PRICE_MAX
-      ) {
-        return false
-      }
-
-      if (affordableAtMs !== undefined && !this.#affordable(price, chargedBytes, affordableAtMs)) {
-        return false
-      }
-    }
-
-    part.frames.push(frame)
-    part.from.push(from)
-    part.bytes = bytes
-    part.chargedBytes = chargedBytes
-    part.price = price
-
-    return true
-  }
-
-  #affordable(price: number, bytes: number, nowMs: number): boolean {
+  #canAfford(tokens: number, bytes: number, nowMs: number): boolean {
     return (
-      take(this.#tokensPaidUntilMs, this.#tokens, price, nowMs).ok &&
-      take(this.#bytesPaidUntilMs, this.#bytesRate, bytes, nowMs).ok
+      take(this.#tokensPaidUntilMs, this.#tokenRate, tokens, nowMs).ok &&
+      take(this.#bytesPaidUntilMs, this.#byteRate, bytes, nowMs).ok
     )
   }
 
-  #remove(part: Part): void {
-    for (const queue of part.from) {
-      const gone = queue.shift() as Uint8Array
-      this.#bytes -= gone.length
+  #dequeue({ sources }: Batch): void {
+    for (const queue of sources) {
+      const frame = queue.shift() as Uint8Array
+      this.#bytes -= frame.length
 
       if (queue === this.#relayed) {
-        this.#relayedCost -= costOf(gone)
+        this.#relayedCost -= memoryCost(frame)
       }
     }
 
-    this.#isRelayedOverdue =
-      part.from.includes(this.#metadata) && !part.from.includes(this.#relayed)
+    this.#isRelayedOverdue = sources.includes(this.#metadata) && !sources.includes(this.#relayed)
+  }
+
+  #dropOldest(queue: Queue<Uint8Array>): void {
+    const oldest = queue.shift()
+    this.#bytes -= oldest?.length ?? 0
   }
 }
 
-function costOf(frame: Uint8Array): number {
+/** The bytes that a frame counts against `WAITING_BYTES_MAX`. */
+function memoryCost(frame: Uint8Array): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 
@@ -251,6 +249,6 @@ function costOf(frame: Uint8Array): number {
  * Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to
  * an infinite wait.
  */
-function prudent({ perSecond, burst }: Rate): Rate {
+function withSafetyMargins({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
 }

@@ -2,6 +2,10 @@
 // with what arrives through the log, puts each sender's reliable messages in order, drops repeats,
 // and reports losses. It sends nothing.
 //
+// A sender numbers its *room-wide* messages, separately for each priority. Such a message arrives
+// as a *copy* over the link, as a *frame* in the log, or both. An *addressed* message is for us
+// alone, and names the room-wide message that it follows.
+//
 // Invariants
 // 1. Each message is delivered or discarded exactly once. Messages with the same sender and
 //    priority are delivered in the order of their numbers.
@@ -34,6 +38,7 @@ const LATE_WAIT_MS = 2 * RECONNECT_GRACE_MS
  * the most stops waiting.
  */
 const WAITING_BYTES_MAX = 4 * MIB
+/** The overhead that is counted for each waiting frame, to cover its bookkeeping. */
 const FRAME_OVERHEAD_BYTES = 512
 /** Maximum number of departed senders whose counters we remember, to recognize their repeats. */
 const FORMER_SENDERS_MAX = 4_096
@@ -99,7 +104,7 @@ export type InboxEffect<Message> =
   | { readonly kind: 'missed'; readonly sender: string }
 
 /** A room-wide message that waits for its turn. */
-interface Slot<Message> {
+interface WaitingMessage<Message> {
   readonly number: number
   /** The message that must be delivered first. The numbers in between may be skipped. */
   readonly previous: number
@@ -112,20 +117,20 @@ interface Slot<Message> {
 }
 
 /** A message to us alone that waits for the room-wide message with the number `after`. */
-interface Addressed<Message> {
+interface AddressedMessage<Message> {
   readonly after: number
   readonly message: Message
   readonly arrivedAtMs: number
 }
 
 /** The messages of one sender and priority. */
-class Stream<Message> {
+class IncomingStream<Message> {
   readonly sender: string
   /** The number of the next room-wide message. */
   next = 1
   /**
-   * Whether `next` is the next number that is meant for us. It is `unknown` until the first message
-   * of our stay, and `anywhere` while we have blocked the sender.
+   * Whether we know at which number the sender's messages to us start. It is `unknown` until the
+   * first message after our join, and `anywhere` while we have blocked the sender.
    */
   start: 'known' | 'unknown' | 'anywhere' = 'unknown'
   /** The numbers that we skipped because the first frame that we saw came after them. */
@@ -135,47 +140,48 @@ class Stream<Message> {
   linkThrough = 0
   /** How many gaps the log had had when it last gave us a frame of this stream. */
   logGaps = 0
-  readonly addressed = new Queue<Addressed<Message>>()
-  readonly slots = new Map<number, Slot<Message>>()
-  /** The total cost of the slots. */
+  readonly addressed = new Queue<AddressedMessage<Message>>()
+  readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()
+  /** The total cost of the waiting room-wide messages. */
   waitingBytes = 0
-  #lowest = NEVER
+  #lowestNumber = NEVER
 
   constructor(sender: string) {
     this.sender = sender
   }
 
   /** The waiting room-wide message with the lowest number. */
-  get head(): Slot<Message> | undefined {
-    return this.slots.get(this.#lowest)
+  get head(): WaitingMessage<Message> | undefined {
+    return this.waitingByNumber.get(this.#lowestNumber)
   }
 
-  put(slot: Slot<Message>): void {
-    this.waitingBytes += slot.cost - (this.slots.get(slot.number)?.cost ?? 0)
-    this.slots.set(slot.number, slot)
-    this.#lowest = Math.min(this.#lowest, slot.number)
+  put(waiting: WaitingMessage<Message>): void {
+    const replacedCost = this.waitingByNumber.get(waiting.number)?.cost ?? 0
+    this.waitingBytes += waiting.cost - replacedCost
+    this.waitingByNumber.set(waiting.number, waiting)
+    this.#lowestNumber = Math.min(this.#lowestNumber, waiting.number)
   }
 
   removeHead(): void {
     this.waitingBytes -= this.head?.cost ?? 0
-    this.slots.delete(this.#lowest)
-    this.#lowest++
+    this.waitingByNumber.delete(this.#lowestNumber)
 
-    if (this.slots.has(this.#lowest)) {
+    // Numbers are usually consecutive, so a search is rarely needed.
+    this.#lowestNumber++
+    if (this.waitingByNumber.has(this.#lowestNumber)) {
       return
     }
 
-    this.#lowest = NEVER
-
-    for (const number of this.slots.keys()) {
-      this.#lowest = Math.min(this.#lowest, number)
+    this.#lowestNumber = NEVER
+    for (const number of this.waitingByNumber.keys()) {
+      this.#lowestNumber = Math.min(this.#lowestNumber, number)
     }
   }
 }
 
-interface Sender<Message> {
+interface SenderState<Message> {
   /** By priority. They are created on first use, because most senders use only one. */
-  readonly streams: Stream<Message>[]
+  readonly streams: IncomingStream<Message>[]
   /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
   unreliableCounter: number
@@ -183,10 +189,10 @@ interface Sender<Message> {
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #connectionId: string
-  readonly #senders = new Map<string, Sender<Message>>()
-  readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_SENDERS_MAX)
+  readonly #senders = new Map<string, SenderState<Message>>()
+  readonly #former = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
   /** The streams that wait for a missing message, and since when. */
-  readonly #stuck = new Map<Stream<Message>, number>()
+  readonly #stuck = new Map<IncomingStream<Message>, number>()
   #waitingBytes = 0
   #logGaps = 0
   #gapAtMs = -NEVER
@@ -201,7 +207,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   get wakeAtMs(): number | undefined {
     let next = NEVER
     for (const [stream, sinceMs] of this.#stuck) {
-      next = Math.min(next, sinceMs + this.#patienceMs(stream, sinceMs))
+      next = Math.min(next, sinceMs + this.#maxWaitMs(stream, sinceMs))
     }
 
     return next === NEVER ? undefined : next
@@ -242,22 +248,18 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   // ---- senders ----------------------------------------------------------------------------------
 
-  #sender(id: string): Sender<Message> {
-    const sender = this.#senders.get(id) ??
-      this.#former.get(id) ?? {
-        streams: [],
-        alias: undefined,
-        unreliableCounter: 0,
-      }
+  #sender(id: string): SenderState<Message> {
+    const known = this.#senders.get(id) ?? this.#former.get(id)
+    const sender = known ?? { streams: [], alias: undefined, unreliableCounter: 0 }
 
     this.#former.delete(id)
     this.#senders.set(id, sender)
     return sender
   }
 
-  #stream(sender: string, index: number): Stream<Message> {
+  #stream(sender: string, index: number): IncomingStream<Message> {
     const { streams } = this.#sender(sender)
-    streams[index] ??= new Stream(sender)
+    streams[index] ??= new IncomingStream(sender)
     return streams[index]
   }
 
@@ -326,10 +328,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
     const { alias } = this.#sender(frame.sender)
     const isNamed = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+
+    // A frame that names itself as its predecessor reports that its message is lost.
     const isLost = previous === number
 
     if (stream.start !== 'known') {
-      // A lost message that was meant for us must not be skipped like those before our stay.
+      // A lost message that was meant for us must not be skipped like those before our join.
       const through = isLost && isNamed ? number - 1 : previous
       stream.skipped = { from: stream.next, through }
       stream.next = Math.max(stream.next, through + 1)
@@ -344,41 +348,47 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
     this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
     this.#drain(stream)
+    this.#enforceMemoryLimit()
+  }
 
+  #enforceMemoryLimit(): void {
     while (this.#waitingBytes > WAITING_BYTES_MAX && this.#stuck.size > 0) {
-      const heaviest = [...this.#stuck.keys()].reduce((most, each) =>
-        each.waitingBytes > most.waitingBytes ? each : most,
+      const heaviest = [...this.#stuck.keys()].reduce((largest, stream) =>
+        stream.waitingBytes > largest.waitingBytes ? stream : largest,
       )
       this.#stopWaiting(heaviest)
     }
   }
 
   /** If a message has arrived both ways, the copy from the link is the one that is kept. */
-  #add(stream: Stream<Message>, arrival: Omit<Slot<Message>, 'arrivedAtMs'>): void {
-    const slot = { ...arrival, arrivedAtMs: this.#nowMs }
-    const known = stream.slots.get(slot.number)
+  #add(stream: IncomingStream<Message>, arrival: Omit<WaitingMessage<Message>, 'arrivedAtMs'>): void {
+    const waiting = { ...arrival, arrivedAtMs: this.#nowMs }
+    const known = stream.waitingByNumber.get(waiting.number)
     if (known === undefined) {
-      this.#waitingBytes += slot.cost
-      stream.put(slot)
+      this.#waitingBytes += waiting.cost
+      stream.put(waiting)
       return
     }
 
-    const kept = slot.source === 'link' ? slot : known
-    this.#emit('repeat', kept === slot ? known.message : slot.message)
-    this.#waitingBytes += kept.cost - known.cost
-    stream.put({ ...kept, previous: Math.min(known.previous, slot.previous) })
+    const isByLink = waiting.source === 'link'
+    const chosen = isByLink ? waiting : known
+    const duplicate = isByLink ? known : waiting
+
+    this.#emit('repeat', duplicate.message)
+    this.#waitingBytes += chosen.cost - known.cost
+    stream.put({ ...chosen, previous: Math.min(known.previous, waiting.previous) })
   }
 
   #skipUnreadable({ sender, stream: index, number, isForUs }: UnreadableFrame): void {
     const stream = this.#stream(sender, index)
-    const isBeforeOurStay = !isForUs && stream.start !== 'known'
-    if (isBeforeOurStay || number < stream.next || stream.slots.has(number)) {
+    const isBeforeOurJoin = !isForUs && stream.start !== 'known'
+    if (isBeforeOurJoin || number < stream.next || stream.waitingByNumber.has(number)) {
       return
     }
 
     this.#reportLoss(stream)
 
-    while ((stream.head?.number ?? NEVER) < number) {
+    while (stream.head !== undefined && stream.head.number < number) {
       this.#stopWaiting(stream)
     }
 
@@ -395,12 +405,14 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   // ---- order ------------------------------------------------------------------------------------
 
   /** Delivers everything that no longer waits for an earlier message. */
-  #drain(stream: Stream<Message>): void {
+  #drain(stream: IncomingStream<Message>): void {
     const nextBefore = stream.next
 
     for (let head = stream.head; head !== undefined; head = stream.head) {
+      const isRepeat = head.number < stream.next
+      const lacksPredecessor = head.previous >= stream.next
       const isCopyComing = head.source === 'awaited' && stream.linkThrough < head.number
-      if (head.number >= stream.next && (head.previous >= stream.next || isCopyComing)) {
+      if (!isRepeat && (lacksPredecessor || isCopyComing)) {
         break
       }
 
@@ -409,14 +421,17 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
     this.#deliverAddressed(stream)
 
-    if (stream.head === undefined && stream.addressed.length === 0) {
+    // The wait begins again whenever the stream makes progress.
+    const isEmpty = stream.head === undefined && stream.addressed.length === 0
+    const hasProgressed = stream.next !== nextBefore
+    if (isEmpty) {
       this.#stuck.delete(stream)
-    } else if (stream.next !== nextBefore || !this.#stuck.has(stream)) {
+    } else if (hasProgressed || !this.#stuck.has(stream)) {
       this.#stuck.set(stream, this.#nowMs)
     }
   }
 
-  #takeHead(stream: Stream<Message>, { number, source, message, cost }: Slot<Message>): void {
+  #takeHead(stream: IncomingStream<Message>, { number, source, message, cost }: WaitingMessage<Message>): void {
     stream.removeHead()
     this.#waitingBytes -= cost
 
@@ -424,6 +439,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       return this.#emit('repeat', message)
     }
 
+    // The addressed messages that were sent before this one go first.
     stream.next = number
     this.#deliverAddressed(stream)
     stream.next++
@@ -440,10 +456,13 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  #deliverAddressed({ addressed, next, lastDelivered }: Stream<Message>): void {
-    for (let first = addressed.at(0); first && first.after < next; first = addressed.at(0)) {
+  #deliverAddressed({ addressed, next, lastDelivered }: IncomingStream<Message>): void {
+    let first = addressed.at(0)
+
+    while (first !== undefined && first.after < next) {
       addressed.shift()
       this.#emit(first.after < lastDelivered ? 'overtaken' : 'deliver', first.message)
+      first = addressed.at(0)
     }
   }
 
@@ -456,13 +475,15 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   // ---- losses -----------------------------------------------------------------------------------
 
   /** Returns how long a stream waits for the message that holds it up. */
-  #patienceMs(stream: Stream<Message>, sinceMs: number): number {
+  #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
     const { head } = stream
-    if (head?.source === 'awaited' && head.previous < stream.next) {
-      // A placeholder can stand for a message of many megabytes. But around a gap, its sender may
-      // have seen us leave, and have dropped our copy.
+    const waitsOnlyForCopy = head?.source === 'awaited' && head.previous < stream.next
+    if (waitsOnlyForCopy) {
+      // A placeholder can stand for a message of many megabytes, which takes long to arrive. But
+      // around a gap in the log, its sender may have seen us leave, and have dropped our copy.
+      const isPlaceholder = head.message === undefined
       const mayBeDropped = sinceMs < this.#gapAtMs + LATE_WAIT_MS
-      return head.message === undefined && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
+      return isPlaceholder && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
     }
 
     const hasLogMovedOn = head !== undefined && head.source !== 'link'
@@ -480,7 +501,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #expire(): void {
     // A stream that stops at another gap is added to the map anew, so the loop returns to it.
     for (const [stream, sinceMs] of this.#stuck) {
-      if (sinceMs + this.#patienceMs(stream, sinceMs) > this.#nowMs) {
+      if (sinceMs + this.#maxWaitMs(stream, sinceMs) > this.#nowMs) {
         continue
       }
 
@@ -499,16 +520,17 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   /** Skips whatever the first waiting message waits for. */
-  #stopWaiting(stream: Stream<Message>): void {
+  #stopWaiting(stream: IncomingStream<Message>): void {
     const { head } = stream
-    const awaited = Math.min(head?.previous ?? NEVER, stream.addressed.at(0)?.after ?? NEVER)
+    const firstAddressed = stream.addressed.at(0)
+    const missingThrough = Math.min(head?.previous ?? NEVER, firstAddressed?.after ?? NEVER)
 
-    if (awaited >= stream.next) {
+    if (missingThrough >= stream.next) {
       this.#reportLoss(stream)
-      stream.next = awaited + 1
+      stream.next = missingThrough + 1
     } else {
       // The copies of the later frames would follow on the same link, so we give up on all of them.
-      for (const number of stream.slots.keys()) {
+      for (const number of stream.waitingByNumber.keys()) {
         stream.linkThrough = Math.max(stream.linkThrough, number)
       }
     }
@@ -517,7 +539,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     this.#drain(stream)
   }
 
-  #reportLoss({ sender, start }: Stream<Message>): void {
+  #reportLoss({ sender, start }: IncomingStream<Message>): void {
     const isReported = this.#effects.some(
       (effect) => effect.kind === 'missed' && effect.sender === sender,
     )

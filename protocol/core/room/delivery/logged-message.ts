@@ -10,14 +10,16 @@ export function encodeLogged({ previous, byLink, data, presence }: LoggedMessage
 
 /** Returns undefined if the bytes are malformed. */
 export function decodeLogged(bytes: Uint8Array): LoggedMessage | undefined {
-  const [previous, byLink, data, presence] = unlessMalformed(() => decodeCbor(bytes)) ?? []
-  if (!isCount(previous) || !Array.isArray(byLink)) {
-    return undefined
-  }
+  const values = unlessMalformed(() => decodeCbor(bytes)) ?? []
+  const [previous, byLink, data, presence] = values
 
-  return isBytesOrUndefined(data) && isBytesOrUndefined(presence)
-    ? { previous, byLink, data, presence }
-    : undefined
+  const isValid =
+    isCount(previous) &&
+    Array.isArray(byLink) &&
+    isBytesOrUndefined(data) &&
+    isBytesOrUndefined(presence)
+
+  return isValid ? { previous, byLink, data, presence } : undefined
 }
 
 function isBytesOrUndefined(value: unknown): value is Uint8Array | undefined {

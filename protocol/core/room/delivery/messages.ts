@@ -1,5 +1,5 @@
-// What a room's outbox tells its inboxes about the order of messages. README.md explains the
-// protocol.
+// The information that a sender attaches to its messages in a room, so that receivers can put them
+// in order. README.md explains the protocol.
 //
 // On a link, a position is a CBOR array that precedes the application's message. In the room's log,
 // the stream and the number are in the signed header of the frame, and the rest is its plaintext.
@@ -82,9 +82,11 @@ export function readPosition(value: unknown): Position | undefined {
     return { kind: 'addressed', stream, isFirst, after: number, alias }
   }
 
-  return alias === undefined && number > 0
-    ? { kind: 'roomWide', stream, isFirst, number }
-    : undefined
+  if (alias === undefined && number > 0) {
+    return { kind: 'roomWide', stream, isFirst, number }
+  }
+
+  return undefined
 }
 
 export function isStream(value: unknown): value is number {

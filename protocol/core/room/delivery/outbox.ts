@@ -1,18 +1,21 @@
 // The sending half of message delivery in a room (README.md). It numbers our reliable messages,
 // sends them over links or through the room's log, and decides when a room-wide send has succeeded.
 //
+// A room-wide message reaches a member as a *copy* over its link, or as a *frame* in the log. Small
+// rooms use copies and fall back to the log, while large rooms use the log from the start. A frame
+// without content is a *placeholder*, which only tells members to wait for their copies.
+//
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
 //    message, or if we are the only member of the room.
-// 2. A room-wide message is kept until the log has it or every member has answered its copy.
+// 2. A room-wide message is retained until the log has it or every member has answered its copy.
 // 3. Frames enter the log in the order of their numbers. So when a member reads a frame, it has
 //    acknowledged each earlier message or could read a frame about it.
 // 4. A message that was sent as copies is never logged for a member that was not sent one.
 // 5. A slow member never delays messages to other members.
 
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
-import { PRIORITIES } from '../../base/priority-queue.ts'
-import { KIB, NEVER, NO_BYTES } from '../../base/units.ts'
+import { KIB, NEVER } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
@@ -23,6 +26,25 @@ import {
   type Recipient,
   withPosition,
 } from './messages.ts'
+import {
+  type AppendAttempt,
+  remainingBlockers,
+  copyForHandover,
+  findBlockers,
+  HANDED_OVER,
+  type Handover,
+  hasFailedCopy,
+  hasPendingCopy,
+  type RetainedMessage,
+  type LinkMessage,
+  type OutboxMember,
+  memberStream,
+  othersMayLack,
+  type SendRequest,
+  type OutgoingStream,
+} from './outbox-state.ts'
+
+export { type Handover, type LinkMessage, newHandover } from './outbox-state.ts'
 
 /**
  * Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends
@@ -51,33 +73,8 @@ const APPEND_BYTES_MAX = 128 * KIB
  * waiting, a message is therefore shown to later members only up to this age.
  */
 const RESEAL_WITHIN_MS = 90_000
-/** Maximum number of kept messages per priority. Members that lack a dropped one get `missed`. */
-const KEPT_MAX = 10_000
-/** The token of a message from an earlier stay, for which no call is waiting. */
-const HANDED_OVER = 0
-
-interface Send {
-  /** Identifies the call. Tokens count up from 1. */
-  readonly token: number
-  /** The index of the message's priority in `PRIORITIES`. */
-  readonly stream: number
-  readonly data: Uint8Array
-}
-
-/**
- * A message in the queue of one member's link. The host passes it back together with its outcome.
- */
-export interface LinkMessage {
-  readonly member: string
-  readonly token: number
-  readonly stream: number
-  readonly isRoomWide: boolean
-  /** The number of the last room-wide message sent before this message. */
-  readonly after: number
-  /** A sequence number across all link messages of this outbox. */
-  readonly serial: number
-  readonly bytes: number
-}
+/** Maximum number of retained messages per priority. Dropping one causes a `missed` event. */
+const RETAINED_MAX = 10_000
 
 /**
  * `rejected` means that the member does not want the message, and `absent` that it did not list us
@@ -86,8 +83,8 @@ export interface LinkMessage {
 export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
 
 export type OutboxInput =
-  | ({ readonly kind: 'sendAll' } & Send)
-  | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
+  | ({ readonly kind: 'sendAll' } & SendRequest)
+  | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
   /** `stay` differs each time that the member's application joins the room. */
@@ -133,107 +130,33 @@ export type OutboxEffect =
   | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
 
-/** The state of one member for one priority. */
-interface MemberStream {
-  /** The number of the first room-wide message that is meant for the member. */
-  readonly first: number
-  /** The link messages that have no outcome yet, oldest first. */
-  readonly pending: Set<LinkMessage>
-  /** The serial number of the last message that was addressed only to this member. */
-  lastAddressed: number
-  /** No link message up to this serial number can still arrive. */
-  answeredThrough: number
-  /** The number of the last room-wide message of which the member was sent a copy. */
-  lastCopied: number
-}
-
-interface Member {
-  readonly id: string
-  readonly stay: string
-  readonly alias: number
-  readonly streams: readonly MemberStream[]
-  knowsAlias: boolean
-  pendingBytes: number
-}
-
-/** A room-wide message that some member may still lack. */
-interface Kept extends Send {
-  readonly number: number
-  readonly sentAtMs: number
-  /** True if every member was sent a copy. Otherwise they depend on the log. */
-  readonly isCopied: boolean
-  /** True if the log may get only a placeholder. */
-  readonly isBulky: boolean
-  /** The members that were sent a copy and have not answered it. */
-  readonly unanswered: Map<Member, 'pending' | 'failed'>
-  /** The members that must first get an addressed message, with its serial number. */
-  readonly blockers: ReadonlyMap<Member, number>
-  /** The `previous` of the frame, which is fixed by the first attempt to append it. */
-  previous?: number
-  /** The current attempt to append it. */
-  append?: number | undefined
-}
-
-interface Append {
-  readonly message: Kept
-  readonly bytes: number
-  readonly isPlaceholder: boolean
-  isSealed: boolean
-}
-
-interface Stream {
-  /** The number of the last room-wide message. */
-  count: number
-  /** The number of the last message that was given to the log, or that is lost. */
-  lastLogged: number
-  /** The kept messages up to this number must go to the log. */
-  dueThrough: number
-  /** By number, oldest first. */
-  readonly kept: Map<number, Kept>
-}
-
-/**
- * What the outbox of our next stay in the room starts with. Members may not notice at once that we
- * left and joined again, so our numbers continue, and messages that they lack still go to the log.
- */
-export interface Handover {
-  readonly streams: readonly Stream[]
-  /** The first numbers of each member, by its stay. */
-  readonly firsts: ReadonlyMap<string, readonly number[]>
-}
-
-export function newHandover(count: number): Handover {
-  return {
-    streams: PRIORITIES.map(() => ({ count, lastLogged: 0, dueThrough: 0, kept: new Map() })),
-    firsts: new Map(),
-  }
-}
-
 export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #random: Random
-  readonly #streams: readonly Stream[]
+  readonly #streams: readonly OutgoingStream[]
+  /** `Handover.firsts` of the previous outbox, until we have entered the room. */
   readonly #earlierFirsts: Map<string, readonly number[]>
-  readonly #members = new Map<string, Member>()
+  readonly #members = new Map<string, OutboxMember>()
   /**
-   * Members whose grace period ended while we were away. If the rest of the replay shows them back,
-   * they keep their claim to what we sent meanwhile, because they could not know that we still
-   * addressed their earlier stay.
+   * Members whose grace period ended while we were offline. If the rest of the replay shows that
+   * they have returned, they still get what we sent in the meantime, because they cannot know that
+   * we addressed it to their previous membership.
    */
   readonly #timedOut = new Set<string>()
   /** The sends that have a number and no outcome yet, by token. */
-  readonly #unsettled = new Map<number, Kept>()
+  readonly #unsettled = new Map<number, RetainedMessage>()
   /** How many of them only the edge can confirm. */
   #unconfirmed = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
-  #unsent: Send[] = []
+  #unsent: SendRequest[] = []
   /** When each member that lacks a copy must have acknowledged something. */
-  readonly #deadlines = new Map<Member, number>()
-  readonly #appends = new Map<number, Append>()
+  readonly #deadlines = new Map<OutboxMember, number>()
+  /** The frames that are being sealed or are on their way to the edge, by their ids. */
+  readonly #appends = new Map<number, AppendAttempt>()
   #appendBytes = 0
   #reportLossesAtMs = NEVER
   /** False once the socket may close before another loss notice is sent. */
   #canReportLoss = true
-  #lastAppend = 0
+  #lastAppendId = 0
   #serial = 0
   #isOnline = false
   #isIntroduced = false
@@ -249,36 +172,18 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** True if every room-wide message has reached the log or all members. */
   get isIdle(): boolean {
-    return this.#streams.every(({ kept }) => kept.size === 0)
+    return this.#streams.every(({ retained }) => retained.size === 0)
   }
 
-  /** Returns a copy of the state that our next stay in the room needs. */
+  /** Returns a copy of the state that the next outbox needs if we join the room again. */
   handOver(): Handover {
-    const streams = this.#streams.map(({ count, lastLogged, kept }) => {
-      const copies = new Map<number, Kept>()
-      for (const [number, message] of kept) {
-        const unanswered: Kept['unanswered'] = new Map()
-        for (const member of message.unanswered.keys()) {
-          unanswered.set(member, 'failed')
-        }
-
-        // The log never gets the content of a bulky message, so it need not stay in memory.
-        const data = message.isBulky ? NO_BYTES : message.data
-        copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
-      }
-
-      return { count, lastLogged, dueThrough: count, kept: copies }
-    })
-
     const firsts = new Map(this.#earlierFirsts)
-    for (const member of this.#members.values()) {
-      firsts.set(
-        member.stay,
-        member.streams.map(({ first }) => first),
-      )
+    for (const { stay, streams } of this.#members.values()) {
+      const firstNumbers = streams.map(({ first }) => first)
+      firsts.set(stay, firstNumbers)
     }
 
-    return { streams, firsts }
+    return { streams: this.#streams.map(copyForHandover), firsts }
   }
 
   get wakeAtMs(): number | undefined {
@@ -297,7 +202,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     if (this.#isOnline) {
       for (const stream of this.#streams) {
-        this.#logDue(stream)
+        this.#appendDueMessages(stream)
       }
     }
 
@@ -317,7 +222,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#forgetSend(input.token)
 
       case 'added':
-        return this.#add(input.member, input.stay)
+        return this.#addMember(input.member, input.stay)
 
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
@@ -325,7 +230,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
           return
         }
 
-        return this.#remove(input.member)
+        return this.#removeMember(input.member)
 
       case 'blockedChanged':
         this.#hasBlocked = input.hasBlocked
@@ -362,14 +267,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  #add(id: string, stay: string): void {
+  #addMember(id: string, stay: string): void {
     this.#timedOut.delete(id)
 
     if (this.#members.get(id)?.stay === stay) {
       return
     }
 
-    this.#remove(id)
+    this.#removeMember(id)
 
     const firsts = this.#earlierFirsts.get(stay)
     const streams = this.#streams.map(({ count }, index) => ({
@@ -393,7 +298,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #remove(id: string): void {
+  #removeMember(id: string): void {
     const member = this.#members.get(id)
     if (member === undefined) {
       return
@@ -402,16 +307,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#members.delete(id)
     this.#deadlines.delete(member)
 
-    for (const message of this.#streams.flatMap(({ kept }) => [...kept.values()])) {
+    const messages = this.#streams.flatMap(({ retained }) => [...retained.values()])
+    for (const message of messages) {
       if (message.unanswered.delete(member)) {
-        this.#reviewCopies(message)
+        this.#releaseIfAnswered(message)
       }
     }
   }
 
   #removeTimedOut(): void {
     for (const id of this.#timedOut) {
-      this.#remove(id)
+      this.#removeMember(id)
     }
 
     this.#timedOut.clear()
@@ -438,38 +344,36 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  #sendAll(send: Send): void {
+  #sendAll(send: SendRequest): void {
     const { token } = send
     this.#removeTimedOut()
 
+    const isAlone = this.#members.size === 0
+    const mustDefer = !this.#isOnline && (isAlone || this.#unsent.length > 0)
+
     if (this.#unconfirmed + this.#unsent.length >= UNCONFIRMED_MAX) {
       this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
-    } else if (!this.#isOnline && (this.#members.size === 0 || this.#unsent.length > 0)) {
+    } else if (mustDefer) {
       this.#unsent.push(send)
-    } else if (this.#members.size === 0) {
+    } else if (isAlone) {
       this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
     } else {
       this.#distribute(send)
     }
   }
 
-  #distribute({ token, stream: index, data }: Send): void {
+  /** Numbers a room-wide message, and decides whether it travels as copies or through the log. */
+  #distribute({ token, stream: index, data }: SendRequest): void {
     const members = [...this.#members.values()]
     const stream = this.#stream(index)
-
-    const blockers = new Map<Member, number>()
-    for (const member of members) {
-      const { lastAddressed, answeredThrough } = memberStream(member, index)
-      if (lastAddressed > answeredThrough) {
-        blockers.set(member, lastAddressed)
-      }
-    }
+    const blockers = findBlockers(members, index)
 
     const isLarge = members.length >= SMALL_ROOM_PEERS_MAX
     const fitsFrame = data.length + RECIPIENT_BYTES_MAX * blockers.size <= FRAME_DATA_BYTES_MAX
     const isCopied = !isLarge || !fitsFrame
     const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
-    const message: Kept = {
+
+    const message: RetainedMessage = {
       token,
       stream: index,
       data,
@@ -481,29 +385,32 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       blockers,
     }
 
-    this.#keep(message)
+    this.#retain(message)
     this.#unsettled.set(token, message)
 
-    if (!isCopied) {
+    if (isCopied) {
+      this.#sendCopies(message, members)
+    } else {
       this.#unconfirmed++
       stream.dueThrough = message.number
-    }
 
-    this.#sendCopies(message, isCopied ? members : [...blockers.keys()])
+      // The frame could overtake an addressed message, so those members get a copy behind it.
+      this.#sendCopies(message, [...blockers.keys()])
+    }
   }
 
-  #keep(message: Kept): void {
+  #retain(message: RetainedMessage): void {
     const stream = this.#stream(message.stream)
-    stream.kept.set(message.number, message)
+    stream.retained.set(message.number, message)
 
-    const [oldest] = stream.kept.values()
-    if (oldest !== undefined && stream.kept.size > KEPT_MAX) {
+    const [oldest] = stream.retained.values()
+    if (oldest !== undefined && stream.retained.size > RETAINED_MAX) {
       stream.lastLogged = Math.max(stream.lastLogged, oldest.number)
       this.#release(oldest)
     }
   }
 
-  #sendCopies(message: Kept, members: readonly Member[]): void {
+  #sendCopies(message: RetainedMessage, members: readonly OutboxMember[]): void {
     const { stream, number, data } = message
 
     // The members share these bytes, because a message can be large.
@@ -527,7 +434,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #sendTo(id: string, { token, stream, data }: Send): void {
+  #sendTo(id: string, { token, stream, data }: SendRequest): void {
     const member = this.#members.get(id)
     if (member === undefined) {
       this.#effects.push({ kind: 'settled', token, outcome: 'unreachable' })
@@ -537,11 +444,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // The message follows our earlier room-wide messages. Copies of those that the log does not
     // have yet keep it from depending on our connection to the edge.
     const state = memberStream(member, stream)
-    const { count, kept } = this.#stream(stream)
+    const { count, retained } = this.#stream(stream)
     if (state.lastCopied < count) {
-      for (const message of kept.values()) {
-        const isOwed = message.number > state.lastCopied && message.number >= state.first
-        if (isOwed && message.data.length > 0) {
+      for (const message of retained.values()) {
+        const lacksCopy = message.number > state.lastCopied && message.number >= state.first
+        if (lacksCopy && message.data.length > 0) {
           this.#sendCopies(message, [member])
         }
       }
@@ -559,7 +466,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     state.lastAddressed = this.#serial
   }
 
-  #sendByLink(member: Member, token: number, position: Position, bytes: Uint8Array): void {
+  #sendByLink(member: OutboxMember, token: number, position: Position, bytes: Uint8Array): void {
     const message: LinkMessage = {
       member: member.id,
       token,
@@ -579,21 +486,28 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #linkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
     const stream = this.#stream(sent.stream)
-    const message = sent.isRoomWide ? stream.kept.get(sent.after + 1) : undefined
+    const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
+
+    // One acknowledgement is enough, as long as we can still report a loss to the other members.
     if (outcome === 'delivered' && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
       this.#settle(sent.token, 'member')
     }
 
     const member = this.#members.get(sent.member)
-    if (member === undefined || !memberStream(member, sent.stream).pending.delete(sent)) {
+    const wasPending = member !== undefined && memberStream(member, sent.stream).pending.delete(sent)
+    if (!wasPending) {
       return
     }
 
     member.pendingBytes -= sent.bytes
 
     if (outcome !== 'failed') {
-      this.#answered(member, sent)
-      member.knowsAlias ||= outcome === 'delivered' && !sent.isRoomWide
+      this.#recordAnswer(member, sent)
+    }
+
+    // Every addressed message carries the alias.
+    if (outcome === 'delivered' && !sent.isRoomWide) {
+      member.knowsAlias = true
     }
 
     if (message === undefined) {
@@ -601,16 +515,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     if (outcome === 'failed' || outcome === 'absent') {
+      // The member now depends on the log.
       message.unanswered.set(member, 'failed')
       stream.dueThrough = Math.max(stream.dueThrough, message.number)
     } else {
       message.unanswered.delete(member)
     }
 
-    this.#reviewCopies(message)
+    this.#releaseIfAnswered(message)
   }
 
-  #answered(member: Member, { stream, serial }: LinkMessage): void {
+  #recordAnswer(member: OutboxMember, { stream, serial }: LinkMessage): void {
     // A link preserves order, so every earlier message has either arrived or never will.
     const state = memberStream(member, stream)
     state.answeredThrough = Math.max(state.answeredThrough, serial)
@@ -623,7 +538,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Drops a copied message once no member is left that could need it. */
-  #reviewCopies(message: Kept): void {
+  #releaseIfAnswered(message: RetainedMessage): void {
     if (message.isCopied && message.unanswered.size === 0) {
       const isEmpty = this.#isOnline && this.#members.size === 0
       this.#settle(message.token, isEmpty ? 'empty' : 'unreachable')
@@ -645,6 +560,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       this.#deadlines.delete(member)
 
+      // The member is slow or unreachable, so the copies that it lacks go to the log too.
       for (const [index, { pending, lastCopied }] of member.streams.entries()) {
         const stream = this.#stream(index)
         if (pending.size > 0) {
@@ -656,8 +572,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- the log ----------------------------------------------------------------------------------
 
-  #logDue(stream: Stream): void {
-    for (const message of stream.kept.values()) {
+  /** Appends the messages that are due, in order, as far as the window allows. */
+  #appendDueMessages(stream: OutgoingStream): void {
+    for (const message of stream.retained.values()) {
       const isWindowFull =
         this.#appends.size >= APPENDS_MAX || this.#appendBytes >= APPEND_BYTES_MAX
       if (message.number > stream.dueThrough || isWindowFull) {
@@ -678,10 +595,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Reports the last message of each stream that is not logged, unless its call can still fail. */
   #reportLosses(): void {
-    for (const { kept } of this.#streams) {
-      const lost = [...kept.values()].findLast(
-        ({ token, append = 0 }) =>
-          !this.#unsettled.has(token) && !this.#appends.get(append)?.isSealed,
+    for (const { retained } of this.#streams) {
+      const lost = [...retained.values()].findLast(
+        (message) => !this.#unsettled.has(message.token) && !this.#currentAppend(message)?.isSealed,
       )
       if (lost !== undefined) {
         this.#effects.push({ kind: 'reportLoss', stream: lost.stream, number: lost.number })
@@ -690,29 +606,32 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** One placeholder is enough for a run of bulky messages whose copies are on their way. */
-  #isCoveredByNext({ kept, dueThrough }: Stream, message: Kept): boolean {
-    const next = kept.get(message.number + 1)
+  #isCoveredByNext({ retained, dueThrough }: OutgoingStream, message: RetainedMessage): boolean {
+    const next = retained.get(message.number + 1)
     const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
     const isNew = message.previous === undefined
 
     return message.isBulky && isNew && isNextPlaceholder && !hasFailedCopy(message)
   }
 
-  #startAppend(stream: Stream, message: Kept): void {
+  #startAppend(stream: OutgoingStream, message: RetainedMessage): void {
     const { number } = message
     const data = this.#mayLogData(message) ? message.data : undefined
-    const waiting = this.#waitingForLink(message, data === undefined)
-    const canName = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
-    const isComingByLink = message.isCopied && canName && !hasFailedCopy(message)
-    const isLost = data === undefined && !isComingByLink
+    const isPlaceholder = data === undefined
+
+    // A placeholder is of use only if it can name the members whose copies are still on their way.
+    const waiting = isPlaceholder ? this.#membersBehind(message) : remainingBlockers(message)
+    const canNameAll = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
+    const isComingByLink = message.isCopied && canNameAll && !hasFailedCopy(message)
+    const isLost = isPlaceholder && !isComingByLink
 
     message.previous ??= stream.lastLogged
     stream.lastLogged = Math.max(stream.lastLogged, number)
 
-    const append = ++this.#lastAppend
+    const append = ++this.#lastAppendId
     const bytes = data?.length ?? 0
     message.append = append
-    this.#appends.set(append, { message, bytes, isPlaceholder: !data, isSealed: false })
+    this.#appends.set(append, { message, bytes, isPlaceholder, isSealed: false })
     this.#appendBytes += bytes
 
     this.#effects.push({
@@ -731,7 +650,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Returns false if the log may get only a placeholder for the message. */
-  #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: Kept): boolean {
+  #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: RetainedMessage): boolean {
     const ageMs = this.#unsettled.has(token) ? 0 : this.#nowMs - sentAtMs
     if (ageMs >= LINK_TTL_MS) {
       return false
@@ -747,23 +666,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     return !isBulky && !hasNewcomer && !this.#hasBlocked
   }
 
-  /** Returns the members whose links still carry something that must precede the frame. */
-  #waitingForLink(
-    { stream, number, blockers, unanswered }: Kept,
-    isPlaceholder: boolean,
-  ): Member[] {
-    if (isPlaceholder) {
-      return [...this.#members.values()].filter((member) => {
-        const [oldest] = memberStream(member, stream).pending
-        return oldest !== undefined && oldest.after < number
-      })
-    }
-
-    return [...blockers.keys()].filter(
-      (member) =>
-        unanswered.get(member) === 'pending' &&
-        memberStream(member, stream).answeredThrough < (blockers.get(member) ?? 0),
-    )
+  /** Returns the members whose links still carry this message or an earlier one. */
+  #membersBehind({ stream, number }: RetainedMessage): OutboxMember[] {
+    return [...this.#members.values()].filter((member) => {
+      const [oldest] = memberStream(member, stream).pending
+      return oldest !== undefined && oldest.after < number
+    })
   }
 
   #sealed(id: number, frame: Uint8Array): void {
@@ -783,15 +691,15 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const { message, isPlaceholder } = append
     if (!isPlaceholder) {
       this.#settle(message.token, 'edge')
-    } else if (![...message.unanswered.values()].includes('pending')) {
+    } else if (!hasPendingCopy(message)) {
       this.#settle(message.token, 'unreachable')
     }
 
     this.#release(message)
   }
 
-  /** Abandons some attempts. `#logDue` then starts them again, with the current key. */
-  #restartAppends(isAbandoned: (append: Append) => boolean): void {
+  /** Abandons some attempts. `#appendDueMessages` then starts them again, with the current key. */
+  #restartAppends(isAbandoned: (append: AppendAttempt) => boolean): void {
     for (const append of [...this.#appends.values()].filter(isAbandoned)) {
       this.#endAppend(append.message)
       this.#isIntroduced = false
@@ -800,18 +708,25 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#effects.push({ kind: 'cancelSeals' })
   }
 
-  #endAppend(message: Kept): void {
-    const id = message.append ?? 0
-    this.#appendBytes -= this.#appends.get(id)?.bytes ?? 0
-    this.#appends.delete(id)
+  #endAppend(message: RetainedMessage): void {
+    if (message.append === undefined) {
+      return
+    }
+
+    this.#appendBytes -= this.#currentAppend(message)?.bytes ?? 0
+    this.#appends.delete(message.append)
     message.append = undefined
+  }
+
+  #currentAppend({ append }: RetainedMessage): AppendAttempt | undefined {
+    return append === undefined ? undefined : this.#appends.get(append)
   }
 
   // ---- bookkeeping ------------------------------------------------------------------------------
 
-  #release(message: Kept): void {
+  #release(message: RetainedMessage): void {
     this.#endAppend(message)
-    this.#stream(message.stream).kept.delete(message.number)
+    this.#stream(message.stream).retained.delete(message.number)
   }
 
   #settle(token: number, outcome: SendOutcome): void {
@@ -830,33 +745,20 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#unsettled.delete(token)
   }
 
-  #stream(index: number): Stream {
-    return this.#streams[index] as Stream
+  #stream(index: number): OutgoingStream {
+    return this.#streams[index] as OutgoingStream
   }
 }
 
-function memberStream(member: Member, index: number): MemberStream {
-  return member.streams[index] as MemberStream
-}
-
-function othersMayLack(message: Kept | undefined, member: string): boolean {
-  if (message === undefined) {
-    return false
-  }
-
-  return !message.isCopied || [...message.unanswered.keys()].some(({ id }) => id !== member)
-}
-
-function hasFailedCopy({ unanswered }: Kept): boolean {
-  return [...unanswered.values()].includes('failed')
-}
-
-/** Names those who were sent a copy in vain, so that they can tell themselves from newcomers. */
-function lackingMembers({ unanswered }: Kept): Recipient[] {
+/**
+ * Names the members that may lack a lost message. Without that, they could not know that the
+ * message was meant for them, and would skip it as newcomers do.
+ */
+function lackingMembers({ unanswered }: RetainedMessage): Recipient[] {
   const ids = [...unanswered.keys()].map(({ id }) => id)
   return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
 }
 
-function recipientName({ knowsAlias, alias, id }: Member): Recipient {
+function recipientName({ knowsAlias, alias, id }: OutboxMember): Recipient {
   return knowsAlias ? alias : id
 }

@@ -1,5 +1,6 @@
-// The keys of one epoch. The epoch's founders hold its first key, and each member that joins later
-// advances the key by one step. A member holds the keys from its own step on.
+// The keys of one epoch. An epoch begins with a random secret, which goes to its *founders*: the
+// members that are in the room at the time. Each later join advances the key by one *step*, with a
+// one-way function. A member holds the keys from its own step on, and cannot compute earlier ones.
 
 import {
   type FrameKey,
@@ -15,7 +16,7 @@ import {
 import { STEPS_MAX } from './limits.ts'
 import type { KeyGrant } from './messages.ts'
 
-/** What one member needs to tell another, so that it can compute the keys from `step` on. */
+/** Everything that a member needs in order to compute the keys from `step` on. */
 export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presence'>
 
 export class KeyChain {
@@ -24,14 +25,14 @@ export class KeyChain {
   readonly #founders: readonly string[]
   readonly #added: string[] = []
   /** The step from which each member holds the keys. Founders have step 0. */
-  readonly #stepOfHolder = new Map<string, number>()
+  readonly #stepByHolder = new Map<string, number>()
   /** We have no keys from before this step. */
   readonly #firstStep: number
   readonly #keys: RoomKey[] = []
-  readonly #stepOfKey = new Map<string, number>()
+  readonly #stepByKeyId = new Map<string, number>()
 
   /** Starts a new epoch from a random secret. */
-  static found(tag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
+  static create(tag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
     const presence = presenceSecret(secret)
     return new KeyChain(tag, { founders, added: [], step: 0, secret, presence })
   }
@@ -42,7 +43,8 @@ export class KeyChain {
    */
   static from(tag: Uint8Array, seed: ChainSeed): KeyChain | undefined {
     const holders = [...seed.founders, ...seed.added]
-    const isValid = seed.step <= seed.added.length && new Set(holders).size === holders.length
+    const hasDuplicates = new Set(holders).size < holders.length
+    const isValid = seed.step <= seed.added.length && !hasDuplicates
 
     return isValid ? new KeyChain(tag, seed) : undefined
   }
@@ -54,9 +56,10 @@ export class KeyChain {
     this.#firstStep = step
 
     for (const founder of founders) {
-      this.#stepOfHolder.set(founder, 0)
+      this.#stepByHolder.set(founder, 0)
     }
 
+    // We lack the keys before the seed's step, but their holders still count towards its hash.
     let holdersHash = firstHoldersHash(tag, this.presence.id, this.listHash)
     for (const member of added.slice(0, step)) {
       holdersHash = nextHoldersHash(holdersHash, member)
@@ -80,17 +83,17 @@ export class KeyChain {
   }
 
   holders(): Iterable<string> {
-    return this.#stepOfHolder.keys()
+    return this.#stepByHolder.keys()
   }
 
   /** True if the member may have the key of the given step, which is the newest by default. */
   isHeldBy(member: string, step = this.#added.length): boolean {
-    const ownStep = this.#stepOfHolder.get(member)
+    const ownStep = this.#stepByHolder.get(member)
     return ownStep !== undefined && ownStep <= step
   }
 
   key(id: string): RoomKey | undefined {
-    const step = this.#stepOfKey.get(id)
+    const step = this.#stepByKeyId.get(id)
     return step === undefined ? undefined : this.#keys[step - this.#firstStep]
   }
 
@@ -110,17 +113,20 @@ export class KeyChain {
    * if the member does not hold it.
    */
   seedFor(member: string, keyId: string): ChainSeed | undefined {
-    const lastStep = this.#stepOfKey.get(keyId)
+    const lastStep = this.#stepByKeyId.get(keyId)
     if (lastStep === undefined || !this.isHeldBy(member, lastStep)) {
       return undefined
     }
 
-    const step = Math.max(this.#stepOfHolder.get(member) ?? lastStep, this.#firstStep)
+    const memberStep = this.#stepByHolder.get(member) ?? lastStep
+    const step = Math.max(memberStep, this.#firstStep)
+    const key = this.#keys[step - this.#firstStep] as RoomKey
+
     return {
       founders: this.#founders,
       added: this.#added.slice(0, lastStep),
       step,
-      secret: (this.#keys[step - this.#firstStep] as RoomKey).secret.slice(),
+      secret: key.secret.slice(),
       presence: this.presence.secret.slice(),
     }
   }
@@ -130,16 +136,16 @@ export class KeyChain {
       secret.fill(0)
     }
 
-    this.#stepOfKey.clear()
+    this.#stepByKeyId.clear()
   }
 
   #addHolder(member: string): void {
     this.#added.push(member)
-    this.#stepOfHolder.set(member, this.#added.length)
+    this.#stepByHolder.set(member, this.#added.length)
   }
 
   #addKey(key: RoomKey): void {
     this.#keys.push(key)
-    this.#stepOfKey.set(key.id, this.#added.length)
+    this.#stepByKeyId.set(key.id, this.#added.length)
   }
 }

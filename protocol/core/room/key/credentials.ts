@@ -3,7 +3,7 @@
 //   preimage of the peer id (65) ‖ nonce (16) ‖ password proof (32, only with a password)
 //
 // The preimage contains the key that verifies the member's frames. The nonce is new for each join,
-// so that the edge cannot replay the frames of an earlier stay.
+// so that the edge cannot replay the frames of an earlier membership.
 
 import { concat } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
@@ -11,7 +11,7 @@ import { SIZES, type Suite } from '../../crypto/suite.ts'
 const NONCE_BYTES = 16
 const PROOF_AT = SIZES.idPreimage + NONCE_BYTES
 
-/** An endpoint in a room, with the credentials of its stay. */
+/** An endpoint in a room, with the credentials that it presented when it joined. */
 export interface Presenter {
   readonly peer: Uint8Array
   readonly session: Uint8Array
@@ -45,8 +45,9 @@ export function hasPasswordProof(credentials: Uint8Array): boolean {
 }
 
 /**
- * The bytes that identify one stay of an endpoint. Both the member hash and the proof cover them.
+ * Returns the bytes that identify one membership of an endpoint, from its join to its leave. The
+ * README calls them `stay`. Both the member hash and the password proof cover them.
  */
-export function stayOf({ peer, session, credentials }: Presenter): Uint8Array {
+export function membershipBytes({ peer, session, credentials }: Presenter): Uint8Array {
   return concat([peer, session, credentials.subarray(0, PROOF_AT)])
 }

@@ -1,16 +1,20 @@
-// Decides which epoch is current, and when we start a new one.
+// Decides which epoch is current, and when we start a new one. An *epoch* is a run of room keys that
+// begins with a fresh random secret. The room needs a new one to shut out former members.
 //
-// There is no leader. When an epoch is due, the members take turns by slot, and the first record in
-// the log wins. The others then fetch its key. An epoch becomes current only through such a record,
-// or as the answer to a newcomer's request. Nothing here can make a key acceptable to send under:
-// key-store.ts alone decides that, so a hostile record can delay us but cannot expose us.
+// There is no leader. When an epoch is due, the members take turns by slot. The member whose turn it
+// is appends a *record* with the new key's id to the log, and the first record wins. The others then
+// fetch its key. An epoch becomes current only through such a record, or as the answer to a
+// newcomer's request.
+//
+// Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
+// hostile record can delay us but cannot expose our messages.
 
 import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { Fetch } from './fetch.ts'
-import { deadlineOf, type Epoch, type KeyStore } from './key-store.ts'
+import { sendDeadlineMs, type Epoch, type KeyStore } from './key-store.ts'
 import {
   DISAGREEMENT_PATIENCES,
   DISTRUST_MS,
@@ -22,7 +26,7 @@ import {
   SILENCE_PATIENCES,
   UNEXPECTED_EPOCH_RATE,
 } from './limits.ts'
-import type { Member, MemberEntry, Members } from './members.ts'
+import type { ObservedMember, MemberEntry, MemberTable } from './members.ts'
 import { CURRENT } from './messages.ts'
 import { isAfter } from './position.ts'
 import type { LogPosition } from './types.ts'
@@ -31,23 +35,24 @@ import type { LogPosition } from './types.ts'
 const URGENT_SPEEDUP = 4
 
 /**
- * After this many announced keys in a row were missing or useless, a blocked sender relies on its
- * own.
+ * After this many announced keys in a row were missing or useless, a member that is waiting to send
+ * starts its own epoch, whatever the others announce.
  */
 const WITHHELD_KEYS_MAX = 2
 
 export interface EpochsOptions {
   readonly tag: Uint8Array
-  readonly members: Members
+  readonly members: MemberTable
   readonly store: KeyStore
   randomSecret(): Uint8Array
 }
 
-/** What the decisions depend on besides the keys. */
-export interface Situation {
+/** The state of the room key's machine that decisions about epochs depend on. */
+export interface EpochContext {
   readonly self: MemberEntry
   /** The last join or record that we have seen. */
   readonly seen: LogPosition
+  /** The unit of all waits for other members (limits.ts). */
   readonly patienceMs: number
   readonly hasWaitingSender: boolean
   readonly nowMs: number
@@ -56,7 +61,7 @@ export interface Situation {
 /** The last record that won, for as long as we lack its key. */
 interface Announcement {
   readonly record: EpochRecord
-  readonly announcer: Member
+  readonly announcer: ObservedMember
   /** True if we joined after the record was made, and so cannot get the epoch's first key. */
   readonly isBeforeOurJoin: boolean
   fetch?: Fetch | undefined
@@ -65,7 +70,8 @@ interface Announcement {
   isOverdue: boolean
 }
 
-interface Draft {
+/** An epoch that we have started, whose record has not come back from the log yet. */
+interface PendingEpoch {
   readonly epoch: Epoch
   readonly seen: LogPosition
   readonly sentAtMs: number
@@ -77,13 +83,16 @@ export class Epochs {
   /** A newcomer's request for whichever key is current. */
   #firstFetch: Fetch | undefined
   #announcement: Announcement | undefined
+  /** The position of the last record that won. */
   #lastWinnerAt: LogPosition | undefined
+  /** How many announced keys in a row were missing or useless. */
   #withheldKeys = 0
+  /** The token bucket for fetching announced keys while no epoch is due. */
   #unexpectedPaidUntilMs = FULL
-  /** Our own epoch, while its record is on the way to the log. */
-  #draft: Draft | undefined
+  #pendingEpoch: PendingEpoch | undefined
   /** When it is our turn to start the epoch that is due. */
   #turn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
+  /** When we first noticed that another member keeps using a different epoch. */
   #disagreedAtMs = NEVER
   #wantsNoOutsiders = false
   #wakeAtMs = NEVER
@@ -100,7 +109,7 @@ export class Epochs {
   }
 
   get fetches(): Fetch[] {
-    return [this.#firstFetch, this.#announcement?.fetch].flatMap((fetch) => fetch ?? [])
+    return [this.#firstFetch, this.#announcement?.fetch].filter((fetch) => fetch !== undefined)
   }
 
   /** True while a key is on its way that will probably become current. */
@@ -109,8 +118,10 @@ export class Epochs {
     return isAnnounced || this.#firstFetch !== undefined
   }
 
+  // ---- events in the room -----------------------------------------------------------------------
+
   /** Restarts our fetches. A member without a key asks those that joined before it. */
-  entered({ self, nowMs }: Situation): void {
+  entered({ self, nowMs }: EpochContext): void {
     if (this.#announcement !== undefined) {
       this.#announcement.fetch = undefined
       this.#announcement.awaitedSinceMs = NEVER
@@ -119,10 +130,11 @@ export class Epochs {
     // Asking only earlier members ensures that no two newcomers wait for each other.
     const mayHold = ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, self.joinedAt)
     const hasEarlierMember = this.#options.members.reachable().some(mayHold)
-    this.#firstFetch =
-      this.#store.current === undefined && hasEarlierMember
-        ? new Fetch({ wanted: CURRENT, mayHold, madeAt: self.joinedAt }, nowMs)
-        : undefined
+    if (this.#store.current === undefined && hasEarlierMember) {
+      this.#firstFetch = new Fetch({ wanted: CURRENT, mayHold, madeAt: self.joinedAt }, nowMs)
+    } else {
+      this.#firstFetch = undefined
+    }
   }
 
   /** Makes an epoch due at once if anybody outside the room holds the current key. */
@@ -144,15 +156,19 @@ export class Epochs {
     }
   }
 
-  recordLogged(announcer: Member, record: EpochRecord, at: LogPosition, situation: Situation) {
-    const { self, nowMs } = situation
-    const isPlausible = isAfter(at, record.seen) && nowMs >= announcer.distrustedUntilMs
-    if (!isPlausible || this.#hasLost(record.seen) || !takeRecord(announcer, nowMs)) {
+  /** Handles another member's record. If the record wins, we will fetch or adopt its key. */
+  recordLogged(
+    announcer: ObservedMember,
+    record: EpochRecord,
+    position: LogPosition,
+    { self, nowMs }: EpochContext,
+  ): void {
+    const isPlausible = isAfter(position, record.seen) && nowMs >= announcer.distrustedUntilMs
+    if (!isPlausible || this.#isSuperseded(record.seen) || !chargeRecord(announcer, nowMs)) {
       return
     }
 
     // A record that names a key which we have already used announces nothing new.
-    const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
     const [known] = this.#store.withKey(record.keyId)
     if (known !== undefined && known.state !== 'spare') {
       return
@@ -167,28 +183,30 @@ export class Epochs {
       this.#turn = undefined
     }
 
-    this.#lastWinnerAt = at
+    const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
+    this.#lastWinnerAt = position
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
+    // We may have the key already. As a newcomer, we may even have received it as the current one.
     const held = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
     if (held !== undefined) {
       this.obtained(held, undefined, nowMs)
     }
   }
 
-  ownRecordLogged(at: LogPosition, nowMs: number): void {
-    const draft = this.#draft
-    this.#draft = undefined
+  ownRecordLogged(position: LogPosition, nowMs: number): void {
+    const pending = this.#pendingEpoch
+    this.#pendingEpoch = undefined
 
-    if (draft?.epoch.state !== 'spare') {
+    if (pending?.epoch.state !== 'spare') {
       return
     }
 
     const isStuck = this.#withheldKeys >= WITHHELD_KEYS_MAX && !this.#store.usable(nowMs)
-    if (isStuck || !this.#hasLost(draft.seen)) {
-      this.#lastWinnerAt = at
+    if (isStuck || !this.#isSuperseded(pending.seen)) {
+      this.#lastWinnerAt = position
       this.#announcement = undefined
-      this.#adopt(draft.epoch, nowMs)
+      this.#adopt(pending.epoch, nowMs)
     }
   }
 
@@ -197,14 +215,15 @@ export class Epochs {
     return fetch === this.#firstFetch || this.#isAnnounced(chain)
   }
 
-  /** Considers an epoch that we have just obtained. */
+  /** Makes an epoch that we have just obtained current, if it is the one that we were waiting for. */
   obtained(epoch: Epoch, fetch: Fetch | undefined, nowMs: number): void {
     const isAnnounced = this.#isAnnounced(epoch.chain)
     if (isAnnounced) {
       this.#announcement = undefined
     }
 
-    // Such a key is no better than none. A member could otherwise take every turn with them.
+    // A key that is already due for replacement counts as withheld. Otherwise a member could take
+    // every turn by announcing such keys.
     if (isAnnounced && isExpiring(epoch, nowMs)) {
       this.#withheldKeys += 1
     }
@@ -212,14 +231,16 @@ export class Epochs {
     const isFirst = fetch !== undefined && fetch === this.#firstFetch
     const usable = this.#store.usable(nowMs)
     const isWorse =
-      isExpiring(epoch, nowMs) && usable !== undefined && deadlineOf(epoch) < deadlineOf(usable)
+      isExpiring(epoch, nowMs) && usable !== undefined && sendDeadlineMs(epoch) < sendDeadlineMs(usable)
     if (epoch.state === 'spare' && (isFirst || isAnnounced) && !isWorse) {
       this.#adopt(epoch, nowMs)
     }
   }
 
+  // ---- timers -----------------------------------------------------------------------------------
+
   /** Does what has become due. Returns a record if we must append one to the log. */
-  advance(situation: Situation): EpochRecord | undefined {
+  advance(situation: EpochContext): EpochRecord | undefined {
     this.#wakeAtMs = NEVER
 
     if (this.#store.current?.outsiders.size === 0) {
@@ -229,19 +250,19 @@ export class Epochs {
     this.#watchFirstFetch(situation)
     this.#watchAnnouncement(situation)
 
-    if (!this.#isOurTurn(situation)) {
+    if (!this.#updateTurn(situation)) {
       return undefined
     }
 
     const record = this.#startEpoch(situation)
 
-    // Sets the time at which we give up on the record.
-    this.#isOurTurn(situation)
+    // The state has changed, so this schedules the next wake-up, such as the record's timeout.
+    this.#updateTurn(situation)
     return record
   }
 
   /** Returns true if the time has come, and otherwise arranges to be woken then. */
-  #hasCome(atMs: number, nowMs: number): boolean {
+  #isDueOrSchedule(atMs: number, nowMs: number): boolean {
     if (atMs > nowMs) {
       this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
     }
@@ -249,8 +270,11 @@ export class Epochs {
     return atMs <= nowMs
   }
 
-  /** Members that are slow must not be mistaken for frozen ones, or each would start an epoch. */
-  #watchFirstFetch({ patienceMs, nowMs }: Situation): void {
+  /**
+   * Ends a newcomer's fetch if it has failed. We wait longer once any member has acknowledged the
+   * request. If slow members were mistaken for frozen ones, every newcomer would start an epoch.
+   */
+  #watchFirstFetch({ patienceMs, nowMs }: EpochContext): void {
     const fetch = this.#firstFetch
     if (fetch === undefined) {
       return
@@ -261,12 +285,13 @@ export class Epochs {
       : fetch.startedAtMs + SILENCE_PATIENCES * patienceMs
     const hasNobodyToAsk =
       fetch.isIdle && !this.#options.members.reachable().some(fetch.options.mayHold)
-    if (hasNobodyToAsk || this.#hasCome(endsAtMs, nowMs)) {
+    if (hasNobodyToAsk || this.#isDueOrSchedule(endsAtMs, nowMs)) {
       this.#firstFetch = undefined
     }
   }
 
-  #watchAnnouncement({ patienceMs, nowMs }: Situation): void {
+  /** Fetches the announced key, and distrusts its announcer if the key does not come in time. */
+  #watchAnnouncement({ patienceMs, nowMs }: EpochContext): void {
     const announcement = this.#announcement
     if (announcement === undefined) {
       return
@@ -282,13 +307,13 @@ export class Epochs {
     announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
 
     const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
-    if (!announcement.isOverdue && this.#hasCome(overdueAtMs, nowMs)) {
+    if (!announcement.isOverdue && this.#isDueOrSchedule(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
       this.#withheldKeys += 1
     }
 
-    if (this.#hasCome(fetch.failsAtMs(patienceMs), nowMs)) {
+    if (this.#isDueOrSchedule(fetch.failsAtMs(patienceMs), nowMs)) {
       this.#announcement = undefined
     }
   }
@@ -318,22 +343,27 @@ export class Epochs {
     return new Fetch(options, nowMs)
   }
 
+  /** Returns when the next epoch is due. */
   #dueAtMs(): number {
     const { current } = this.#store
     if (current === undefined || this.#wantsNoOutsiders) {
       return -NEVER
     }
 
-    const deadlineMs = Math.min(deadlineOf(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
+    const deadlineMs = Math.min(sendDeadlineMs(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
     return deadlineMs - EPOCH_LEAD_MS
   }
 
-  #isOurTurn({ self, patienceMs, hasWaitingSender, nowMs }: Situation): boolean {
+  /** Schedules our turn if an epoch is due. Returns true if we should start that epoch now. */
+  #updateTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
     const isUsable = this.#store.usable(nowMs) !== undefined
     const isStuck = hasWaitingSender && !isUsable && this.#withheldKeys >= WITHHELD_KEYS_MAX
-    const draftEndsAtMs = (this.#draft?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
-    const isWaiting = (this.isExpectingKey && !isStuck) || !this.#hasCome(draftEndsAtMs, nowMs)
-    if (isWaiting || !this.#hasCome(this.#dueAtMs(), nowMs)) {
+    const waitsForKey = this.isExpectingKey && !isStuck
+    const pendingEndsAtMs = (this.#pendingEpoch?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
+
+    const isDue =
+      !waitsForKey && this.#isDueOrSchedule(pendingEndsAtMs, nowMs) && this.#isDueOrSchedule(this.#dueAtMs(), nowMs)
+    if (!isDue) {
       this.#turn = undefined
       return false
     }
@@ -342,23 +372,24 @@ export class Epochs {
     if (this.#turn === undefined || (isUrgent && !this.#turn.isUrgent)) {
       const turns = Math.log2(1 + this.#options.members.rankOf(self.slot))
       const delayMs = (turns * patienceMs) / (isUrgent ? URGENT_SPEEDUP : 1)
-      this.#turn = { atMs: Math.min(nowMs + delayMs, this.#turn?.atMs ?? NEVER), isUrgent }
+      const atMs = Math.min(nowMs + delayMs, this.#turn?.atMs ?? NEVER)
+      this.#turn = { atMs, isUrgent }
     }
 
-    return this.#hasCome(this.#turn.atMs, nowMs)
+    return this.#isDueOrSchedule(this.#turn.atMs, nowMs)
   }
 
-  #startEpoch({ self, seen, nowMs }: Situation): EpochRecord | undefined {
+  #startEpoch({ self, seen, nowMs }: EpochContext): EpochRecord | undefined {
     const { tag, members, randomSecret } = this.#options
     const isAlone = members.size === 1
 
     // The others would ignore a record beyond our rate, so we leave the turn to the next member.
-    if (!isAlone && !takeRecord(members.present(self.hash) as Member, nowMs)) {
+    if (!isAlone && !chargeRecord(members.present(self.hash) as ObservedMember, nowMs)) {
       this.#turn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
       return undefined
     }
 
-    const chain = KeyChain.found(tag, randomSecret(), members.foundersAt(seen))
+    const chain = KeyChain.create(tag, randomSecret(), members.foundersAt(seen))
     const epoch = this.#store.add(chain, nowMs)
 
     if (isAlone) {
@@ -367,12 +398,12 @@ export class Epochs {
       return undefined
     }
 
-    this.#draft = { epoch, seen, sentAtMs: nowMs }
+    this.#pendingEpoch = { epoch, seen, sentAtMs: nowMs }
     return { keyId: chain.newest.id, presenceId: chain.presence.id, seen }
   }
 
   /** Of two records whose authors did not know of each other's, the later one in the log loses. */
-  #hasLost(seen: LogPosition): boolean {
+  #isSuperseded(seen: LogPosition): boolean {
     return this.#lastWinnerAt !== undefined && isAfter(this.#lastWinnerAt, seen)
   }
 
@@ -392,7 +423,10 @@ export class Epochs {
     this.count += 1
     this.#firstFetch = undefined
     this.#disagreedAtMs = NEVER
-    this.#wantsNoOutsiders &&= epoch.outsiders.size > 0
+
+    if (epoch.outsiders.size === 0) {
+      this.#wantsNoOutsiders = false
+    }
 
     if (!isExpiring(epoch, nowMs)) {
       this.#turn = undefined
@@ -403,11 +437,11 @@ export class Epochs {
 
 /** True if we may not send under the epoch, or if its successor is already due. */
 function isExpiring(epoch: Epoch, nowMs: number): boolean {
-  return deadlineOf(epoch) - EPOCH_LEAD_MS <= nowMs
+  return sendDeadlineMs(epoch) - EPOCH_LEAD_MS <= nowMs
 }
 
 /** Returns false if the member has started too many epochs recently. */
-function takeRecord(member: Member, nowMs: number): boolean {
+function chargeRecord(member: ObservedMember, nowMs: number): boolean {
   const allowance = take(member.recordsPaidUntilMs, RECORD_RATE, 1, nowMs)
   if (allowance.ok) {
     member.recordsPaidUntilMs = allowance.paidUntilMs

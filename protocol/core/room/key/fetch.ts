@@ -1,17 +1,18 @@
 // One attempt to obtain a key from other members. It decides whom to ask, and when.
 //
-// We first ask our parent in the tree of slots, so that nobody has to serve the whole room. After
-// 1, 2, 4, 8 and 16 patiences we ask one more member, while the earlier requests stay open. Each
-// request may cost a handshake, so a slow room must not make us ask faster.
+// The members' slots form a tree, and we first ask our parent in it, so that nobody has to serve the
+// whole room. After 1, 2, 4, 8 and 16 *patiences* we ask one more member, while the earlier requests
+// stay open. A patience is one second, or longer on an overloaded device: each request may cost a
+// handshake, so a slow room must not make us ask faster.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
 import { NEVER } from '../../base/units.ts'
 import { CHILDREN_PER_MEMBER, FETCH_PATIENCES } from './limits.ts'
-import { ancestorOf, type MemberEntry } from './members.ts'
+import { nearestAncestor, type MemberEntry } from './members.ts'
 import type { LogPosition } from './types.ts'
 
-/** One more request than this would be sent at the moment when the fetch fails. */
+/** The number of requests that fit into a fetch. The next would be due just as the fetch fails. */
 const REQUESTS_MAX = 6
 
 /** Far from the root, we ask this many others before we add to the load on the key's source. */
@@ -38,6 +39,7 @@ export class Fetch {
   readonly #unanswered = new Set<string>()
   #rounds = 0
   #lastRoundAtMs: number
+  /** True if all requests have been closed, so we ask another member without waiting for a round. */
   #needsReplacement = false
 
   constructor(options: FetchOptions, nowMs: number) {
@@ -65,10 +67,11 @@ export class Fetch {
     return this.#lastRoundAtMs + patiences * patienceMs
   }
 
-  /**
-   * Returns the member to ask now, if a round is due or if everybody that we asked has let us down.
-   * The caller must have checked `isDue`.
-   */
+  isDue(patienceMs: number, nowMs: number): boolean {
+    return this.#needsReplacement || this.nextRoundAtMs(patienceMs) <= nowMs
+  }
+
+  /** Returns the member to ask now, if there is one. The caller must have checked `isDue`. */
   next(
     ownSlot: number,
     reachable: readonly MemberEntry[],
@@ -82,39 +85,50 @@ export class Fetch {
 
     this.#needsReplacement = false
 
-    return this.#asked.size < REQUESTS_MAX ? this.#choose(ownSlot, reachable, random) : undefined
-  }
+    if (this.#asked.size >= REQUESTS_MAX) {
+      return undefined
+    }
 
-  isDue(patienceMs: number, nowMs: number): boolean {
-    return this.#needsReplacement || this.nextRoundAtMs(patienceMs) <= nowMs
-  }
-
-  /** Closes the request to a member. Returns false if there was none, so each is answered once. */
-  close(member: string): boolean {
-    const wasOpen = this.#unanswered.delete(member)
-    this.#needsReplacement ||= wasOpen && this.#unanswered.size === 0
-    return wasOpen
-  }
-
-  #choose(ownSlot: number, reachable: readonly MemberEntry[], random: Random): string | undefined {
-    const { source, mayHold } = this.options
-    const fresh = reachable.filter(({ hash }) => !this.#asked.has(hash))
-    const candidates = fresh.filter(mayHold)
-
-    const parent = this.#asked.size === 0 ? ancestorOf(ownSlot, candidates) : undefined
-    const isTimeForSource =
-      this.#asked.size === 0 ||
-      this.#asked.size >= REQUESTS_BEFORE_SOURCE ||
-      ownSlot <= CHILDREN_PER_MEMBER
-    const origin = fresh.find(({ hash }) => hash === source)
-    const preferred = parent ?? (isTimeForSource ? origin : undefined)
-    const chosen = preferred ?? pickOne(candidates, random) ?? origin
-
+    const chosen = this.#choose(ownSlot, reachable, random)
     if (chosen !== undefined) {
       this.#asked.add(chosen.hash)
       this.#unanswered.add(chosen.hash)
     }
 
     return chosen?.hash
+  }
+
+  /** Closes the request to a member. Returns false if there was none, so each is answered once. */
+  close(member: string): boolean {
+    const wasOpen = this.#unanswered.delete(member)
+    if (wasOpen && this.isIdle) {
+      this.#needsReplacement = true
+    }
+
+    return wasOpen
+  }
+
+  #choose(
+    ownSlot: number,
+    reachable: readonly MemberEntry[],
+    random: Random,
+  ): MemberEntry | undefined {
+    const unasked = reachable.filter(({ hash }) => !this.#asked.has(hash))
+    const candidates = unasked.filter(this.options.mayHold)
+    const isFirstRequest = this.#asked.size === 0
+
+    const parent = isFirstRequest ? nearestAncestor(ownSlot, candidates) : undefined
+    if (parent !== undefined) {
+      return parent
+    }
+
+    const source = unasked.find(({ hash }) => hash === this.options.source)
+    const isNearRoot = ownSlot <= CHILDREN_PER_MEMBER
+    const prefersSource = isFirstRequest || isNearRoot || this.#asked.size >= REQUESTS_BEFORE_SOURCE
+    if (source !== undefined && prefersSource) {
+      return source
+    }
+
+    return pickOne(candidates, random) ?? source
   }
 }

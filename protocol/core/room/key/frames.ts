@@ -1,4 +1,4 @@
-// The one format of everything that a member says to a whole room:
+// The format of every frame that a member sends to a whole room:
 //
 //   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
 //     ‖ body ‖ signature (64)
@@ -61,6 +61,7 @@ const LENGTH_BYTES = 2
 const PADDED_BYTES_MIN = 64
 const PADDED_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX + LENGTH_BYTES
 
+/** A padded message consists of its length, its bytes, and zeros up to this size. */
 function paddedSize(length: number): number {
   const powerOfTwo = 2 ** Math.ceil(Math.log2(length + LENGTH_BYTES))
   return Math.min(Math.max(powerOfTwo, PADDED_BYTES_MIN), PADDED_BYTES_MAX)

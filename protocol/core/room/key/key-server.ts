@@ -9,7 +9,7 @@ import { take } from '../../base/token-bucket.ts'
 import type { ChainSeed, KeyChain } from './chain.ts'
 import type { KeyStore } from './key-store.ts'
 import { ANSWER_RATE, WAITING_ASKERS_MAX, WAITING_REQUESTS_PER_ASKER } from './limits.ts'
-import type { Members } from './members.ts'
+import type { MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyRequest } from './messages.ts'
 
 export type ServerEffect =
@@ -22,19 +22,20 @@ interface WaitingRequest {
 }
 
 export class KeyServer {
-  readonly #members: Members
+  readonly #members: MemberTable
   readonly #store: KeyStore
-  /** By the endpoint that sent them. */
+  /** The requests that we could not answer yet, by the endpoint that sent them. */
   readonly #waiting = new BoundedMap<string, WaitingRequest[]>(WAITING_ASKERS_MAX)
 
-  constructor(members: Members, store: KeyStore) {
+  constructor(members: MemberTable, store: KeyStore) {
     this.#members = members
     this.#store = store
   }
 
+  /** Queues a request. It replaces the endpoint's earlier request for the same key. */
   add(endpoint: string, request: KeyRequest, expiresAtMs: number): void {
     const earlier = this.#waiting.get(endpoint) ?? []
-    const others = earlier.filter((each) => each.request.wanted !== request.wanted)
+    const others = earlier.filter((waiting) => waiting.request.wanted !== request.wanted)
     const requests = [...others, { request, expiresAtMs }]
     this.#waiting.set(endpoint, requests.slice(-WAITING_REQUESTS_PER_ASKER))
   }
@@ -45,15 +46,16 @@ export class KeyServer {
 
     for (const [endpoint, requests] of this.#waiting) {
       for (const waiting of [...requests]) {
-        const isExpired = waiting.expiresAtMs <= nowMs
-        const effect = isExpired ? undefined : this.#serve(endpoint, waiting, offered, nowMs)
-        if (effect !== undefined) {
+        if (waiting.expiresAtMs > nowMs) {
+          const effect = this.#serve(endpoint, waiting.request, offered, nowMs)
+          if (effect === undefined) {
+            continue // The request keeps waiting.
+          }
+
           effects.push(effect)
         }
 
-        if (effect !== undefined || isExpired) {
-          requests.splice(requests.indexOf(waiting), 1)
-        }
+        requests.splice(requests.indexOf(waiting), 1)
       }
 
       if (requests.length === 0) {
@@ -64,9 +66,10 @@ export class KeyServer {
     return effects
   }
 
+  /** Returns undefined if the request cannot be answered yet. */
   #serve(
     endpoint: string,
-    { request }: WaitingRequest,
+    request: KeyRequest,
     offered: KeyChain | undefined,
     nowMs: number,
   ): ServerEffect | undefined {
@@ -92,8 +95,12 @@ export class KeyServer {
   #answerTo(request: KeyRequest, offered: KeyChain | undefined): KeyAnswer | undefined {
     const { wanted, asker } = request
     if (wanted === CURRENT) {
-      const seed = offered?.seedFor(asker, offered.newest.id)
-      return offered && seed && this.#grant(request, offered, seed)
+      if (offered === undefined) {
+        return undefined
+      }
+
+      const seed = offered.seedFor(asker, offered.newest.id)
+      return seed && this.#grant(request, offered, seed)
     }
 
     const presence = this.#store.presenceKey(wanted)

@@ -15,12 +15,12 @@ import {
   PRESENCE_KEYS_PER_GRANT,
   RETIRED_KEY_MS,
 } from './limits.ts'
-import type { Members } from './members.ts'
+import type { MemberTable } from './members.ts'
 import type { FrameKind } from './types.ts'
 
 export interface Epoch {
   readonly chain: KeyChain
-  /** The holders that are not in the room, and from when each of them forbids sending. */
+  /** The holders that are not in the room, each with the time at which we must stop sending. */
   readonly outsiders: Map<string, number>
   /** The earliest of those times. */
   excludedAtMs: number
@@ -46,21 +46,21 @@ function addOutsider(epoch: Epoch, member: string, excludedAtMs: number): void {
 }
 
 /** The time from which we may no longer send under an epoch's keys. */
-export function deadlineOf({ chain, excludedAtMs, firstUsedAtMs }: Epoch): number {
+export function sendDeadlineMs({ chain, excludedAtMs, firstUsedAtMs }: Epoch): number {
   return chain.isFull ? -NEVER : Math.min(excludedAtMs, firstUsedAtMs + EPOCH_USE_MS)
 }
 
 export class KeyStore {
-  readonly #members: Members
+  readonly #members: MemberTable
   /** The oldest comes first. */
   #epochs: Epoch[] = []
   #current: Epoch | undefined
   readonly #presenceKeys = new Map<string, StoredPresenceKey>()
-  /** From when a holder that we never saw forbids sending. */
+  /** When we must stop sending under a key that has a holder whom we never saw. */
   #unseenExcludedAtMs = NEVER
   #sweepAtMs = NEVER
 
-  constructor(members: Members) {
+  constructor(members: MemberTable) {
     this.#members = members
   }
 
@@ -73,23 +73,20 @@ export class KeyStore {
     return this.#sweepAtMs
   }
 
-  /** Only the first entry counts. Otherwise the edge could extend a deadline by faking restarts. */
+  /**
+   * Records that we have entered the room. Only the first time counts, because the edge could
+   * otherwise extend a deadline by faking restarts.
+   */
   entered(nowMs: number): void {
     this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
   }
 
+  /** Stores a chain as a spare epoch. */
   add(chain: KeyChain, nowMs: number): Epoch {
-    const unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
-    const outsiders = new Map<string, number>()
-
-    for (const holder of chain.holders()) {
-      if (this.#members.present(holder) === undefined) {
-        outsiders.set(holder, this.#members.known(holder)?.excludedAtMs ?? unseenExcludedAtMs)
-      }
-    }
+    const outsiders = this.#findOutsiders(chain, nowMs)
 
     // Fetching an epoch a second time must not renew its ten minutes.
-    const copies = this.#epochs.filter((each) => each.chain.presence.id === chain.presence.id)
+    const copies = this.#epochs.filter((other) => other.chain.presence.id === chain.presence.id)
     const epoch: Epoch = {
       chain,
       outsiders,
@@ -104,11 +101,25 @@ export class KeyStore {
 
     if (this.#epochs.length > CHAINS_MAX) {
       // Other members can make us fetch spare epochs, so these must not displace the real history.
-      const others = this.#epochs.filter((each) => each !== epoch && each.state !== 'current')
-      this.#erase((others.find(({ state }) => state === 'spare') ?? others[0]) as Epoch)
+      const others = this.#epochs.filter((other) => other !== epoch && other.state !== 'current')
+      const evicted = others.find(({ state }) => state === 'spare') ?? others[0]
+      this.#erase(evicted as Epoch)
     }
 
     return epoch
+  }
+
+  #findOutsiders(chain: KeyChain, nowMs: number): Epoch['outsiders'] {
+    const unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
+    const outsiders = new Map<string, number>()
+
+    for (const holder of chain.holders()) {
+      if (this.#members.present(holder) === undefined) {
+        outsiders.set(holder, this.#members.known(holder)?.excludedAtMs ?? unseenExcludedAtMs)
+      }
+    }
+
+    return outsiders
   }
 
   /** Retires the current epoch, and replaces it if another is given. */
@@ -116,7 +127,7 @@ export class KeyStore {
     if (this.#current !== undefined) {
       this.#current.state = 'retired'
       this.#current.sinceMs = nowMs
-      this.#sweepLater(nowMs)
+      this.#scheduleSweep(nowMs)
     }
 
     this.#current = epoch
@@ -136,7 +147,12 @@ export class KeyStore {
 
   /** A presence key opens only presence, and the keys of a chain open everything else. */
   keyFor(kind: FrameKind, keyId: string): FrameKey | undefined {
-    return kind === 'presence' ? this.presenceKey(keyId) : this.withKey(keyId)[0]?.chain.key(keyId)
+    if (kind === 'presence') {
+      return this.presenceKey(keyId)
+    }
+
+    const [epoch] = this.withKey(keyId)
+    return epoch?.chain.key(keyId)
   }
 
   /** Advances every chain, because a member may send under any of them until it has caught up. */
@@ -160,10 +176,13 @@ export class KeyStore {
       }
     }
 
-    this.#sweepLater(nowMs)
+    this.#scheduleSweep(nowMs)
   }
 
-  /** Ends the 30 seconds of all holders outside the room. We may never have seen the banned one. */
+  /**
+   * Stops us from sending under any key with a holder outside the room. This follows a ban, and
+   * covers all such holders because we may never have seen the banned one.
+   */
   excludeOutsiders(nowMs: number): void {
     this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs)
     this.#members.excludeFormer(nowMs)
@@ -178,7 +197,7 @@ export class KeyStore {
   /** Returns the current epoch if we may send under it. */
   usable(nowMs: number): Epoch | undefined {
     const current = this.#current
-    return current !== undefined && nowMs < deadlineOf(current) ? current : undefined
+    return current !== undefined && nowMs < sendDeadlineMs(current) ? current : undefined
   }
 
   presenceKey(id: string): FrameKey | undefined {
@@ -189,7 +208,7 @@ export class KeyStore {
     const key = presenceKey(secret)
     const stored = this.#presenceKeys.get(key.id)
     this.#presenceKeys.set(key.id, { key: stored?.key ?? key, lastNeededAtMs: nowMs })
-    this.#sweepLater(nowMs)
+    this.#scheduleSweep(nowMs)
   }
 
   /** Copies of the presence keys that a newcomer needs to read the roster, apart from one. */
@@ -205,18 +224,15 @@ export class KeyStore {
   sweep(nowMs: number): void {
     this.#sweepAtMs = NEVER
 
-    const isExpired = (sinceMs: number) => {
-      const expiresAtMs = sinceMs + RETIRED_KEY_MS
-      if (expiresAtMs > nowMs) {
-        this.#sweepAtMs = Math.min(this.#sweepAtMs, expiresAtMs)
+    for (const epoch of this.#epochs) {
+      if (epoch.state === 'current') {
+        continue
       }
 
-      return expiresAtMs <= nowMs
-    }
-
-    for (const epoch of this.#epochs) {
-      if (epoch.state !== 'current' && isExpired(epoch.sinceMs)) {
+      if (epoch.sinceMs + RETIRED_KEY_MS <= nowMs) {
         this.#erase(epoch)
+      } else {
+        this.#scheduleSweep(epoch.sinceMs)
       }
     }
 
@@ -226,9 +242,15 @@ export class KeyStore {
     }
 
     for (const [id, { key, lastNeededAtMs }] of this.#presenceKeys) {
-      if (!needed.has(id) && isExpired(lastNeededAtMs)) {
+      if (needed.has(id)) {
+        continue
+      }
+
+      if (lastNeededAtMs + RETIRED_KEY_MS <= nowMs) {
         key.secret.fill(0)
         this.#presenceKeys.delete(id)
+      } else {
+        this.#scheduleSweep(lastNeededAtMs)
       }
     }
   }
@@ -238,7 +260,7 @@ export class KeyStore {
     const member = this.#members.present(hash)
     if (member !== undefined && member.presenceId !== presenceId) {
       member.presenceId = presenceId
-      this.#sweepLater(nowMs)
+      this.#scheduleSweep(nowMs)
     }
   }
 
@@ -260,13 +282,14 @@ export class KeyStore {
     return new Set(this.#members.all().flatMap(({ presenceId }) => presenceId ?? []))
   }
 
-  #sweepLater(nowMs: number): void {
-    this.#sweepAtMs = Math.min(this.#sweepAtMs, nowMs + RETIRED_KEY_MS)
+  /** Schedules the sweep that erases a key which has been unused since the given time. */
+  #scheduleSweep(unusedSinceMs: number): void {
+    this.#sweepAtMs = Math.min(this.#sweepAtMs, unusedSinceMs + RETIRED_KEY_MS)
   }
 
   #erase(epoch: Epoch): void {
     epoch.chain.erase()
     epoch.state = 'retired'
-    this.#epochs = this.#epochs.filter((each) => each !== epoch)
+    this.#epochs = this.#epochs.filter((other) => other !== epoch)
   }
 }

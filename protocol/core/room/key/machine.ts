@@ -12,7 +12,7 @@ import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
-import { Epochs, type Situation } from './epochs.ts'
+import { Epochs, type EpochContext } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
 import { NO_KEY } from './frames.ts'
 import { KeyServer, type ServerEffect } from './key-server.ts'
@@ -25,13 +25,13 @@ import {
   PATIENCE_MIN_MS,
   PRESENCE_EPOCHS,
 } from './limits.ts'
-import { inLogOrder, type MemberEntry, Members } from './members.ts'
+import { inLogOrder, type MemberEntry, MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
 import { isAfter } from './position.ts'
 import type { Continuity, FrameKind, KeyFailure, LogPosition } from './types.ts'
 import { type WaitingFrame, WaitingFrames } from './waiting-frames.ts'
 
-/** The number of the room's earlier logs whose frames we recognize as being from our stay. */
+/** The number of the room's earlier logs whose frames we accept as sent after our join. */
 const KNOWN_LOGS_MAX = 8
 
 interface SendingRule {
@@ -120,7 +120,7 @@ export interface RoomKeyOptions {
 
 export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #options: RoomKeyOptions
-  readonly #members: Members
+  readonly #members: MemberTable
   readonly #store: KeyStore
   readonly #epochs: Epochs
   readonly #server: KeyServer
@@ -137,19 +137,21 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   /** Members that were reported while we were entering, whose order is not final until then. */
   readonly #unadmitted = new Map<string, MemberEntry>()
   #seen: LogPosition = { log: 0, index: 0 }
-  /** Where our stay began. A restart of the edge does not end a stay. */
-  #stayStart: LogPosition = this.#seen
+  /** Where our membership began. A restart of the edge does not end a membership. */
+  #membershipStart: LogPosition = this.#seen
   readonly #knownLogs = new BoundedMap<number, true>(KNOWN_LOGS_MAX)
 
+  /** The unit of all waits for other members. It grows on an overloaded device (limits.ts). */
   #patienceMs = PATIENCE_MIN_MS
   #isMeasuring = false
+  /** The count of epochs at which our presence must be sealed with a newer key. */
   #resealAtEpoch = NEVER
   #wakeAtMs = NEVER
   #isClosed = false
 
   constructor(options: RoomKeyOptions) {
     this.#options = options
-    this.#members = new Members(options.self)
+    this.#members = new MemberTable(options.self)
     this.#store = new KeyStore(this.#members)
     this.#epochs = new Epochs({ ...options, members: this.#members, store: this.#store })
     this.#server = new KeyServer(this.#members, this.#store)
@@ -211,7 +213,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#memberChanged(input.member, nowMs)
 
       case 'left':
-        return this.#left(input, nowMs)
+        return this.#memberLeft(input, nowMs)
 
       case 'outsiderRevoked':
         return this.#store.excludeOutsiders(nowMs)
@@ -228,7 +230,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#recordLogged(input, nowMs)
 
       case 'ownRecord':
-        this.#see(input.at)
+        this.#markSeen(input.at)
         return this.#epochs.ownRecordLogged(input.at, nowMs)
 
       case 'open':
@@ -248,18 +250,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       }
 
       case 'answer':
-        return this.#answered(input.from, input.message, nowMs)
+        return this.#receiveAnswer(input.from, input.message, nowMs)
 
       case 'requestSettled':
         return this.#requestSettled(input)
 
-      case 'measured': {
-        // One quick operation does not prove that an overload is over.
-        const patienceMs = Math.max(OPERATIONS_PER_FETCH * input.operationMs, this.#patienceMs / 2)
-        this.#patienceMs = Math.min(Math.max(patienceMs, PATIENCE_MIN_MS), PATIENCE_MAX_MS)
-        this.#isMeasuring = false
-        return
-      }
+      case 'measured':
+        return this.#updatePatience(input.operationMs)
 
       case 'wake':
         return
@@ -284,16 +281,18 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#see(member.joinedAt)
+    this.#markSeen(member.joinedAt)
 
     if (isNew) {
       this.#store.admit(member.hash)
-      // A join yields no presence key, and a newcomer may be holding everyone's presence.
+
+      // The new key may open waiting frames. Presence frames are skipped: a join yields no key for
+      // them, and in a large room there can be one for every member.
       this.#frames.take((frame) => frame.frameKind !== 'presence' && this.#settle(frame, nowMs))
     }
   }
 
-  #left({ member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>, nowMs: number): void {
+  #memberLeft({ member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>, nowMs: number): void {
     // A leave that we learn of when we reconnect may be as old as our interruption.
     const leftAtMs = Math.min(atMs, this.#interruptedAtMs)
     const excludedAtMs = this.#members.remove(member, leftAtMs, isRevoked)
@@ -313,9 +312,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #entered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
     const { self, continuity, atMs } = input
-    const isNewStay = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
-    if (isNewStay) {
-      this.#stayStart = self.joinedAt
+    const isNewMembership = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
+    if (isNewMembership) {
+      this.#membershipStart = self.joinedAt
     }
 
     this.#self = self
@@ -330,7 +329,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     for (const { entry } of this.#members.all()) {
-      this.#see(entry.joinedAt)
+      this.#markSeen(entry.joinedAt)
     }
 
     for (const member of inLogOrder([...this.#unadmitted.values()])) {
@@ -340,11 +339,11 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#unadmitted.clear()
 
     // We may have missed a ban or an epoch, so we ask for the current key like a newcomer.
-    if (isNewStay || continuity === 'gap') {
+    if (isNewMembership || continuity === 'gap') {
       this.#store.setCurrent(undefined, nowMs)
     }
 
-    this.#epochs.entered(this.#situation(self, nowMs))
+    this.#epochs.entered(this.#epochContext(self, nowMs))
     this.#frames.restart(nowMs)
     this.#settleFrames(nowMs)
   }
@@ -355,12 +354,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#see(input.at)
-    const situation = this.#situation(this.#self, nowMs)
-    this.#epochs.recordLogged(announcer, input.record, input.at, situation)
+    this.#markSeen(input.at)
+    const context = this.#epochContext(this.#self, nowMs)
+    this.#epochs.recordLogged(announcer, input.record, input.at, context)
   }
 
-  #see(position: LogPosition): void {
+  #markSeen(position: LogPosition): void {
     if (isAfter(position, this.#seen)) {
       this.#seen = position
     }
@@ -412,8 +411,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return undefined
     }
 
-    const isBeforeOurStay = isAfter(this.#stayStart, seen) || !this.#knownLogs.has(seen.log)
-    if (this.#isConnected && isBeforeOurStay) {
+    const isBeforeOurJoin = isAfter(this.#membershipStart, seen) || !this.#knownLogs.has(seen.log)
+    if (this.#isConnected && isBeforeOurJoin) {
       return 'not-for-us'
     }
 
@@ -461,9 +460,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
-  #answered(from: string, answer: KeyAnswer, nowMs: number): void {
+  #receiveAnswer(from: string, answer: KeyAnswer, nowMs: number): void {
     const { wanted } = answer
-    const fetch = this.#fetches.find((each) => each.options.wanted === wanted && each.close(from))
+
+    // `close` fails unless we have asked this member, so unsolicited answers match no fetch.
+    const fetchesOfKey = this.#fetches.filter(({ options }) => options.wanted === wanted)
+    const fetch = fetchesOfKey.find((candidate) => candidate.close(from))
     if (fetch === undefined) {
       // Usually another member was faster.
       this.#effects.push({ kind: 'drop', reason: 'stale' })
@@ -503,7 +505,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #acceptGrant(from: string, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
     const { wanted, expectedFounders = [], madeAt } = fetch.options
     const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
-    if (founders.length > 2 * this.#members.size + FORMER_MEMBERS_MAX) {
+    const plausibleFoundersMax = 2 * this.#members.size + FORMER_MEMBERS_MAX
+    if (founders.length > plausibleFoundersMax) {
       return false
     }
 
@@ -517,19 +520,23 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return false
     }
 
+    // Catch up with the members that have joined since the key was made.
     for (const member of this.#members.holdersSince(madeAt)) {
       chain.admit(member)
     }
 
-    for (const secret of wanted === CURRENT ? grant.olderPresence : []) {
-      this.#store.addPresenceKey(secret, nowMs)
+    if (wanted === CURRENT) {
+      for (const secret of grant.olderPresence) {
+        this.#store.addPresenceKey(secret, nowMs)
+      }
     }
 
-    this.#epochs.obtained(this.#store.add(chain, nowMs), fetch, nowMs)
+    const epoch = this.#store.add(chain, nowMs)
+    this.#epochs.obtained(epoch, fetch, nowMs)
     return true
   }
 
-  #ask(fetch: Fetch, self: MemberEntry, nowMs: number): void {
+  #requestKey(fetch: Fetch, self: MemberEntry, nowMs: number): void {
     const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random, nowMs)
     if (to === undefined) {
       return
@@ -549,8 +556,16 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
+  #updatePatience(operationMs: number): void {
+    // The patience at most halves, because one quick operation does not end an overload.
+    const patienceMs = Math.max(OPERATIONS_PER_FETCH * operationMs, this.#patienceMs / 2)
+    this.#patienceMs = Math.min(Math.max(patienceMs, PATIENCE_MIN_MS), PATIENCE_MAX_MS)
+    this.#isMeasuring = false
+  }
+
   // ---- doing what has become due ----------------------------------------------------------------
 
+  /** Runs after every input. */
   #advance(nowMs: number): void {
     if (this.#store.sweepAtMs <= nowMs) {
       this.#store.sweep(nowMs)
@@ -585,7 +600,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   /** Starts the epochs, fetches and requests that are due. Returns when the next one will be. */
   #advanceTimers(self: MemberEntry, nowMs: number): number {
     const patienceMs = this.#patienceMs
-    const record = this.#epochs.advance(this.#situation(self, nowMs))
+    const record = this.#epochs.advance(this.#epochContext(self, nowMs))
     if (record !== undefined) {
       this.#effects.push({ kind: 'appendRecord', record })
       this.#measure()
@@ -601,7 +616,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     let wakeAtMs = this.#frames.wakeAtMs(patienceMs, nowMs)
     for (const fetch of this.#fetches) {
       if (fetch.isDue(patienceMs, nowMs)) {
-        this.#ask(fetch, self, nowMs)
+        this.#requestKey(fetch, self, nowMs)
       }
 
       wakeAtMs = Math.min(wakeAtMs, Math.max(fetch.nextRoundAtMs(patienceMs), nowMs))
@@ -611,16 +626,22 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #serveSenders(usable: Epoch | undefined, nowMs: number): void {
-    const waiting: WaitingSender[] = []
-    this.#isDroppingFrames &&= usable === undefined
+    if (usable !== undefined) {
+      this.#isDroppingFrames = false
+    }
 
+    const waiting: WaitingSender[] = []
     for (const sender of this.#senders) {
       const { token, frameKind } = sender
-      const isAcceptable = usable !== undefined && satisfies(usable, sender)
-      if (isAcceptable || frameKind === 'unreliable') {
-        this.#isDroppingFrames = !isAcceptable
-        const key = isAcceptable ? this.#use(usable, frameKind, nowMs) : undefined
+
+      if (usable !== undefined && satisfies(usable, sender)) {
+        this.#isDroppingFrames = false
+        const key = this.#use(usable, frameKind, nowMs)
         this.#effects.push({ kind: 'sealWith', token, key, seen: this.#seen })
+      } else if (frameKind === 'unreliable') {
+        // An unreliable frame is dropped rather than delayed.
+        this.#isDroppingFrames = true
+        this.#effects.push({ kind: 'sealWith', token, key: undefined, seen: this.#seen })
       } else {
         waiting.push(sender)
       }
@@ -629,6 +650,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#senders = waiting
   }
 
+  /** Returns the key with which to seal a frame, and records that the epoch is in use. */
   #use(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
     this.#epochs.used(epoch, this.#patienceMs, nowMs)
 
@@ -638,12 +660,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     const { self, random } = this.#options
     this.#store.presenceSealed(self, epoch.chain.presence.id, nowMs)
+
+    // The random factor keeps the members from all sealing their presence again in the same epoch.
     this.#resealAtEpoch = this.#epochs.count + PRESENCE_EPOCHS * (1 + random())
 
     return epoch.chain.presence
   }
 
-  #situation(self: MemberEntry, nowMs: number): Situation {
+  #epochContext(self: MemberEntry, nowMs: number): EpochContext {
     const hasWaitingSender = this.#senders.length > 0 || this.#isDroppingFrames
     return { self, seen: this.#seen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
   }

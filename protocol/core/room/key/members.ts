@@ -17,7 +17,8 @@ export interface MemberEntry {
   readonly isReachable: boolean
 }
 
-export interface Member {
+/** A member's entry, together with what we have observed of its behaviour. */
+export interface ObservedMember {
   entry: MemberEntry
   /** For a former member, the time from which we may not send under a key that it holds. */
   excludedAtMs?: number | undefined
@@ -25,6 +26,7 @@ export interface Member {
   presenceId?: string
   /** The last key that this member used and nobody gave us. */
   unavailableKeyId?: string | undefined
+  /** We ignore the member's epoch records until this time. */
   distrustedUntilMs: number
   /** Token buckets for its epoch records, the fetches that it causes, and our answers to it. */
   recordsPaidUntilMs: number
@@ -32,10 +34,10 @@ export interface Member {
   answersPaidUntilMs: number
 }
 
-export class Members {
+export class MemberTable {
   readonly #self: string
-  readonly #present = new Map<string, Member>()
-  readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
+  readonly #present = new Map<string, ObservedMember>()
+  readonly #former = new BoundedMap<string, ObservedMember>(FORMER_MEMBERS_MAX)
 
   constructor(self: string) {
     this.#self = self
@@ -46,15 +48,16 @@ export class Members {
   }
 
   /** Returns a member that is in the room now, even if it is reconnecting. */
-  present(hash: string): Member | undefined {
+  present(hash: string): ObservedMember | undefined {
     return this.#present.get(hash)
   }
 
-  known(hash: string): Member | undefined {
+  /** Returns a present or former member. */
+  known(hash: string): ObservedMember | undefined {
     return this.#present.get(hash) ?? this.#former.get(hash)
   }
 
-  all(): Member[] {
+  all(): ObservedMember[] {
     return [...this.#present.values()]
   }
 
@@ -88,6 +91,7 @@ export class Members {
     return member.excludedAtMs
   }
 
+  /** Ends the time for which we may still send under the keys that former members hold. */
   excludeFormer(nowMs: number): void {
     for (const member of this.#former.values()) {
       member.excludedAtMs = Math.min(member.excludedAtMs ?? nowMs, nowMs)
@@ -127,23 +131,25 @@ export class Members {
   }
 }
 
+/** Returns the members' hashes in the order in which they joined. */
 export function inLogOrder(entries: readonly MemberEntry[]): string[] {
   return [...entries].sort((a, b) => a.joinedAt.index - b.joinedAt.index).map(({ hash }) => hash)
 }
 
 /** Returns the nearest candidate above the given slot in the tree of slots. */
-export function ancestorOf(
+export function nearestAncestor(
   slot: number,
   candidates: readonly MemberEntry[],
 ): MemberEntry | undefined {
-  for (let child = slot; child > 0; ) {
-    const parentSlot = Math.floor((child - 1) / CHILDREN_PER_MEMBER)
-    const parent = candidates.find((candidate) => candidate.slot === parentSlot)
-    if (parent !== undefined) {
-      return parent
-    }
+  let ancestorSlot = slot
 
-    child = parentSlot
+  while (ancestorSlot > 0) {
+    ancestorSlot = Math.floor((ancestorSlot - 1) / CHILDREN_PER_MEMBER)
+
+    const ancestor = candidates.find((candidate) => candidate.slot === ancestorSlot)
+    if (ancestor !== undefined) {
+      return ancestor
+    }
   }
 
   return undefined

@@ -20,7 +20,7 @@ const SECRET = t.mapped(
 export const KEY_MESSAGE = t.union({
   request: {
     wanted: ID,
-    /** The asker's member hash, which tells its stays apart. */
+    /** The asker's member hash, which is new each time that it joins. */
     asker: ID,
     /** The hash of the list of founders that the asker expects, if it can guess one. */
     expectedList: t.optional(t.base64url(SIZES.hash)),

@@ -8,7 +8,7 @@ import { take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import { Fetch } from './fetch.ts'
 import { FETCH_PATIENCES, FETCH_RATE, FRAME_FETCH_PATIENCES, FRAME_FETCHES_MAX } from './limits.ts'
-import type { Members } from './members.ts'
+import type { MemberTable } from './members.ts'
 import { isAfter } from './position.ts'
 import type { FrameKind, LogPosition } from './types.ts'
 
@@ -31,10 +31,10 @@ interface MissingKey {
 }
 
 export class WaitingFrames {
-  readonly #members: Members
+  readonly #members: MemberTable
   readonly #missing = new Map<string, MissingKey>()
 
-  constructor(members: Members) {
+  constructor(members: MemberTable) {
     this.#members = members
   }
 
@@ -44,10 +44,7 @@ export class WaitingFrames {
 
   add(frame: WaitingFrame, nowMs: number): void {
     const { keyId, arrivedAtMs, sender, frameKind } = frame
-    const isSimilar = (other: WaitingFrame) =>
-      other.sender === sender && other.frameKind === frameKind
-    const hasSimilar = ({ frames }: MissingKey) => frames.some(isSimilar)
-    if (frameKind === 'unreliable' && [...this.#missing.values()].some(hasSimilar)) {
+    if (frameKind === 'unreliable' && this.#hasUnreliableFrom(sender)) {
       return
     }
 
@@ -56,15 +53,24 @@ export class WaitingFrames {
     this.#missing.set(keyId, missing)
   }
 
-  /** Removes and returns the frames that pass a test. */
+  #hasUnreliableFrom(sender: string): boolean {
+    return [...this.#missing.values()].some(({ frames }) =>
+      frames.some((frame) => frame.sender === sender && frame.frameKind === 'unreliable'),
+    )
+  }
+
+  /** Removes and returns the frames for which `isSettled` returns true. */
   take(isSettled: (frame: WaitingFrame) => boolean): WaitingFrame[] {
     const settled: WaitingFrame[] = []
 
     for (const [keyId, missing] of this.#missing) {
       const remaining: WaitingFrame[] = []
       for (const frame of missing.frames) {
-        const list = isSettled(frame) ? settled : remaining
-        list.push(frame)
+        if (isSettled(frame)) {
+          settled.push(frame)
+        } else {
+          remaining.push(frame)
+        }
       }
 
       missing.frames = remaining
@@ -82,7 +88,7 @@ export class WaitingFrames {
     const expired: WaitingFrame[] = []
 
     for (const [keyId, missing] of this.#missing) {
-      if (expiryOf(missing, patienceMs) <= nowMs) {
+      if (expiresAtMs(missing, patienceMs) <= nowMs) {
         expired.push(...missing.frames)
         this.#missing.delete(keyId)
       }
@@ -104,19 +110,21 @@ export class WaitingFrames {
     const { fetches } = this
     const busySenders = new Set(fetches.map(({ options }) => options.source))
     const recentSinceMs = nowMs - FRAME_FETCH_PATIENCES * patienceMs
-    let recent = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
+    let recentFetches = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
 
     for (const missing of this.#missing.values()) {
-      if (recent >= FRAME_FETCHES_MAX) {
+      if (recentFetches >= FRAME_FETCHES_MAX) {
         return
       }
 
-      if (missing.fetch === undefined) {
-        missing.fetch = this.#startFetch(missing.frames, busySenders, nowMs)
-        if (missing.fetch !== undefined) {
-          busySenders.add(missing.fetch.options.source)
-          recent += 1
-        }
+      if (missing.fetch !== undefined) {
+        continue
+      }
+
+      missing.fetch = this.#startFetch(missing.frames, busySenders, nowMs)
+      if (missing.fetch !== undefined) {
+        busySenders.add(missing.fetch.options.source)
+        recentFetches += 1
       }
     }
   }
@@ -126,12 +134,13 @@ export class WaitingFrames {
     let wakeAtMs = NEVER
     for (const missing of this.#missing.values()) {
       const retryAtMs = missing.fetch === undefined ? nowMs + patienceMs : NEVER
-      wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiryOf(missing, patienceMs))
+      wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiresAtMs(missing, patienceMs))
     }
 
     return wakeAtMs
   }
 
+  /** Starts a fetch on behalf of the first sender that is within its limits, if there is one. */
   #startFetch(
     frames: readonly WaitingFrame[],
     busySenders: ReadonlySet<string | undefined>,
@@ -149,6 +158,8 @@ export class WaitingFrames {
       }
 
       sender.fetchesPaidUntilMs = allowance.paidUntilMs
+
+      // If the sender has named an unavailable key before, we ask nobody else for this one.
       const isCredible = sender.unavailableKeyId === undefined
       const mayHold = ({ joinedAt }: { joinedAt: LogPosition }) =>
         isCredible && (frameKind === 'presence' || !isAfter(joinedAt, seen))
@@ -160,7 +171,7 @@ export class WaitingFrames {
   }
 }
 
-function expiryOf({ arrivedAtMs, addedAtMs }: MissingKey, patienceMs: number): number {
+function expiresAtMs({ arrivedAtMs, addedAtMs }: MissingKey, patienceMs: number): number {
   return Math.max(
     arrivedAtMs + FETCH_PATIENCES * patienceMs,
     addedAtMs + FRAME_FETCH_PATIENCES * patienceMs,

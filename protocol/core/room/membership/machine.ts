@@ -39,11 +39,12 @@ import { BroadcastPacer, LinkPacer, sharedIntervalMs } from './pacing.ts'
 export const JOIN_PATIENCE_MS = 1_400
 /** A member whose presence has not arrived after this time is announced without it. */
 export const PRESENCE_WAIT_MS = 10_000
-/** The same for a member that has already left, whose last frames may still be being opened. */
+/** The same wait for a member that has already left. We may still be decrypting its last frames. */
 const VISITOR_WAIT_MS = 2_000
 /**
- * A user is announced at once after this much time in stays for most of which it was not listed.
- * Otherwise it could listen unseen by rejoining. An honest visitor's brief stay is far shorter.
+ * A user could listen unseen by rejoining before it is announced. We therefore add up the visits
+ * during most of which it was hidden, and beyond this total we announce it as soon as it arrives.
+ * An honest visitor is hidden for far less time.
  */
 const HIDDEN_MAX_MS = 5_000
 /**
@@ -67,7 +68,7 @@ const FORMER_MEMBERS_MAX = 1_000
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
 
-interface Arrived {
+interface MemberArrival {
   readonly kind: 'arrived'
   readonly member: string
   readonly peer: string
@@ -86,9 +87,9 @@ interface ReceivedPresence {
 }
 
 /** Members are identified by their connection ids. */
-export type MembershipInput<Held> =
-  | Arrived
-  /** A member is about to arrive, so the events of its earlier stay cannot wait any longer. */
+export type MembershipInput<Message> =
+  | MemberArrival
+  /** A member is about to arrive, so the events of its last visit cannot wait any longer. */
   | { readonly kind: 'replacing'; readonly member: string }
   | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }
   | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
@@ -114,7 +115,7 @@ export type MembershipInput<Held> =
   | {
       readonly kind: 'hold'
       readonly member: string
-      readonly message: Held
+      readonly message: Message
       readonly bytes: number
     }
   /**
@@ -125,7 +126,7 @@ export type MembershipInput<Held> =
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
 
-export type MembershipEffect<Held> =
+export type MembershipEffect<Message> =
   | {
       readonly kind: 'join' | 'update'
       readonly member: string
@@ -148,17 +149,17 @@ export type MembershipEffect<Held> =
   | { readonly kind: 'sendDatagrams' | 'sendUnreliableFrame'; readonly data: Uint8Array }
   | { readonly kind: 'dropUnreliable' }
   /** The host should process this held message as if it had just arrived. */
-  | { readonly kind: 'release'; readonly message: Held }
-  | { readonly kind: 'refuse'; readonly message: Held; readonly reason: Rejection }
+  | { readonly kind: 'release'; readonly message: Message }
+  | { readonly kind: 'refuse'; readonly message: Message; readonly reason: Rejection }
 
-interface Member {
+interface TrackedMember {
   readonly id: string
   readonly peer: string
   /** The peer id stands in for a missing user id. */
   readonly userId: string
-  /** The period in which it was in the room without being listed. */
-  readonly sinceMs: number
-  untilMs: number
+  readonly arrivedAtMs: number
+  /** When the application was notified of the member. `NEVER` until then. */
+  announcedAtMs: number
   state: MemberState
   isReachable: boolean
   /** Presence with a lower version is ignored. */
@@ -170,44 +171,47 @@ interface Member {
   ourPresence: 'unsent' | 'sending' | 'sent'
 }
 
-interface HeldMessages<Held> {
-  readonly messages: Held[]
+interface HeldMessages<Message> {
+  readonly messages: Message[]
   bytes: number
   /** When we began to wait for the sender to appear in the roster. Infinity if it has appeared. */
   readonly sinceMs: number
 }
 
-export class MembershipMachine<Held>
-  implements Machine<MembershipInput<Held>, MembershipEffect<Held>>
+export class MembershipMachine<Message>
+  implements Machine<MembershipInput<Message>, MembershipEffect<Message>>
 {
-  readonly #members = new Map<string, Member>()
+  readonly #members = new Map<string, TrackedMember>()
   /** The number of members that have not departed. */
   #count = 0
   /** Keeps the edge from showing an old presence by making a member leave and join again. */
   readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   readonly #hiddenMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
-  readonly #deadlines = new Map<Member, number>()
+  readonly #deadlines = new Map<TrackedMember, number>()
   /** The members whose presence `join()` is waiting for. */
-  readonly #awaited = new Set<Member>()
+  readonly #awaited = new Set<TrackedMember>()
   #isReady = false
   #readyAtMs = NEVER
   /** Members that will be sent our presence over their link as soon as that is possible. */
-  readonly #presenceDue = new Set<Member>()
-  readonly #newMembers = new Set<Member>()
-  readonly #held = new Map<string, HeldMessages<Held>>()
+  readonly #presenceDue = new Set<TrackedMember>()
+  readonly #newMembers = new Set<TrackedMember>()
+  readonly #held = new Map<string, HeldMessages<Message>>()
   #heldBytes = 0
   readonly #linkPacer = new LinkPacer()
   readonly #broadcastPacer = new BroadcastPacer()
   #otherSenders = 0
-  /** Whether the roster lacks our newest presence, and whether members depend on it. */
-  #roster: 'current' | 'behind' | 'needed' = 'needed'
+  /**
+   * Whether the edge's roster has our newest presence. If not, it is merely `behind` while the
+   * members get our presence over their links, and an update is `needed` if they depend on it.
+   */
+  #rosterState: 'current' | 'behind' | 'needed' = 'needed'
   #publishedAtMs = Number.NEGATIVE_INFINITY
   #hasEntered = false
   /** When our socket last entered the room. Infinity while we are disconnected. */
   #enteredAtMs = NEVER
   #nowMs = 0
-  #effects: MembershipEffect<Held>[] = []
+  #effects: MembershipEffect<Message>[] = []
 
   stateOf(member: string): MemberState | undefined {
     return this.#members.get(member)?.state
@@ -221,7 +225,13 @@ export class MembershipMachine<Held>
 
   /** True if `join()` is waiting for the member's presence. */
   isAwaited(id: string): boolean {
-    return this.#awaited.has(this.#members.get(id) as Member)
+    const member = this.#members.get(id)
+    return member !== undefined && this.#awaited.has(member)
+  }
+
+  /** In a large room, presence and unreliable broadcasts travel through the edge, not over links. */
+  get isLarge(): boolean {
+    return this.#count >= SMALL_ROOM_PEERS_MAX
   }
 
   get wakeAtMs(): number | undefined {
@@ -240,7 +250,7 @@ export class MembershipMachine<Held>
     return next === NEVER ? undefined : next
   }
 
-  receive(input: MembershipInput<Held>, nowMs: number): readonly MembershipEffect<Held>[] {
+  receive(input: MembershipInput<Message>, nowMs: number): readonly MembershipEffect<Message>[] {
     this.#effects = []
     this.#nowMs = nowMs
     this.#receive(input)
@@ -249,37 +259,47 @@ export class MembershipMachine<Held>
     return this.#effects
   }
 
-  #receive(input: MembershipInput<Held>): void {
+  #receive(input: MembershipInput<Message>): void {
     switch (input.kind) {
       case 'arrived':
         return this.#arrived(input)
+
       case 'hold':
         return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES)
+
       case 'entered':
         return this.#entered()
+
       case 'interrupted':
         this.#enteredAtMs = NEVER
         return
+
       case 'ownPresenceChanged':
         this.#otherSenders = input.otherSenders
         return this.#ownPresenceChanged()
+
       case 'republish':
-        this.#roster = 'needed'
+        this.#rosterState = 'needed'
         return
+
       case 'unreliable':
         return this.#sendUnreliable(input.data, input.otherSenders)
+
       case 'wake':
         this.#expire()
         return this.#sendPresence()
+
       case 'endOfTurn':
         return this.#sendPresence()
+
       case 'close':
         for (const id of this.#held.keys()) {
-          this.#endHold(id, 'not-in-room')
+          this.#refuseHeld(id)
         }
         return
     }
 
+    // The remaining inputs concern one member.
     const member = this.#members.get(input.member)
     if (member === undefined || member.state === 'left') {
       return
@@ -287,22 +307,35 @@ export class MembershipMachine<Held>
 
     switch (input.kind) {
       case 'replacing':
-        return member.departure === undefined ? undefined : this.#announce(member)
+        if (member.departure !== undefined) {
+          this.#announce(member)
+        }
+        return
+
       case 'reachChanged':
         return this.#reachChanged(member, input.isReachable)
+
       case 'departed':
         return this.#departed(member, input.hasLeft)
+
       case 'detailsChanged':
         return this.#update(member)
+
       case 'heard':
-        return this.#heard(member)
+        return this.#extendJoinWait(member)
+
       case 'presence':
         return this.#receivePresence(member, input)
+
       case 'presenceSettled':
         return this.#presenceSettled(member, input.isDelivered)
+
       case 'addressing':
         // The member holds our message until it has our presence, and it may lack the room key.
-        return member.ourPresence === 'unsent' ? this.#sendReliably(member) : undefined
+        if (member.ourPresence === 'unsent') {
+          this.#sendReliably(member)
+        }
+        return
     }
   }
 
@@ -317,12 +350,13 @@ export class MembershipMachine<Held>
     this.#enteredAtMs = this.#nowMs
 
     // Members that saw us leave in the meantime take our presence from the roster.
-    if (this.#roster === 'behind') {
-      this.#roster = 'needed'
+    if (this.#rosterState === 'behind') {
+      this.#rosterState = 'needed'
     }
   }
 
-  #heard(member: Member): void {
+  /** `join()` keeps waiting for as long as the members that it waits for show signs of life. */
+  #extendJoinWait(member: TrackedMember): void {
     if (this.#hasEntered && this.#awaited.has(member)) {
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
@@ -340,7 +374,7 @@ export class MembershipMachine<Held>
 
   // ---- membership -------------------------------------------------------------------------------
 
-  #arrived({ member: id, peer, userId = peer, isReachable, hasPresence }: Arrived): void {
+  #arrived({ member: id, peer, userId = peer, isReachable, hasPresence }: MemberArrival): void {
     const earlier = this.#members.get(id)
     if (earlier !== undefined && earlier.departure === undefined) {
       return
@@ -350,12 +384,12 @@ export class MembershipMachine<Held>
       this.#deadlines.delete(earlier)
     }
 
-    const member: Member = {
+    const member: TrackedMember = {
       id,
       peer,
       userId,
-      sinceMs: this.#nowMs,
-      untilMs: NEVER,
+      arrivedAtMs: this.#nowMs,
+      announcedAtMs: NEVER,
       state: 'arriving',
       isReachable,
       nextVersion: this.#formerVersions.get(peer + id) ?? 0,
@@ -367,7 +401,8 @@ export class MembershipMachine<Held>
     this.#count++
     this.#newMembers.add(member)
 
-    if (!hasPresence || (this.#hiddenMsByUser.get(userId) ?? 0) >= HIDDEN_MAX_MS) {
+    const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
+    if (!hasPresence || hiddenMs >= HIDDEN_MAX_MS) {
       return this.#announce(member)
     }
 
@@ -376,42 +411,42 @@ export class MembershipMachine<Held>
     }
 
     this.#deadlines.set(member, this.#nowMs + PRESENCE_WAIT_MS)
-    this.#endHold(id) // The member's presence may be among the held messages.
+    this.#releaseHeld(id) // The member's presence may be among the held messages.
   }
 
-  #announce(member: Member): void {
-    member.untilMs = this.#nowMs
+  #announce(member: TrackedMember): void {
+    member.announcedAtMs = this.#nowMs
     this.#deadlines.delete(member)
-    this.#show(member, 'join')
-    this.#endHold(member.id)
+    this.#emitState(member, 'join')
+    this.#releaseHeld(member.id)
 
     if (member.departure !== undefined) {
       // The held messages are released after these effects, so the member must not be forgotten
       // yet.
-      this.#leave(member, true)
+      this.#leaveAndLinger(member)
     }
   }
 
-  #update(member: Member): void {
+  #update(member: TrackedMember): void {
     if (member.state !== 'arriving') {
-      this.#show(member, 'update')
+      this.#emitState(member, 'update')
     }
   }
 
-  #show(member: Member, kind: 'join' | 'update'): void {
+  #emitState(member: TrackedMember, kind: 'join' | 'update'): void {
     const state = member.isReachable ? 'connected' : 'reconnecting'
     member.state = state
     this.#effects.push({ kind, member: member.id, state, presence: member.presence })
   }
 
-  #reachChanged(member: Member, isReachable: boolean): void {
+  #reachChanged(member: TrackedMember, isReachable: boolean): void {
     if (isReachable !== member.isReachable) {
       member.isReachable = isReachable
       this.#update(member)
     }
   }
 
-  #departed(member: Member, hasLeft: boolean): void {
+  #departed(member: TrackedMember, hasLeft: boolean): void {
     if (member.departure !== undefined) {
       return
     }
@@ -422,47 +457,51 @@ export class MembershipMachine<Held>
     this.#newMembers.delete(member)
     this.#presenceDue.delete(member)
 
-    const stayMs = this.#nowMs - member.sinceMs
-    if (member.untilMs > member.sinceMs + stayMs / 2) {
-      this.#hiddenMsByUser.set(
-        member.userId,
-        (this.#hiddenMsByUser.get(member.userId) ?? 0) + stayMs,
-      )
-    }
+    this.#recordHiddenTime(member)
 
     if (member.state === 'arriving') {
-      const atMs = this.#deadlines.get(member) ?? NEVER
-      this.#deadlines.set(member, Math.min(atMs, this.#nowMs + VISITOR_WAIT_MS))
+      const deadlineMs = this.#deadlines.get(member) ?? NEVER
+      this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + VISITOR_WAIT_MS))
+    } else if (hasLeft) {
+      this.#leaveAndLinger(member)
     } else {
-      this.#leave(member, hasLeft)
+      this.#markLeft(member)
+      this.#forget(member, { emitsLeave: true })
     }
   }
 
-  #leave(member: Member, lingers: boolean): void {
-    const { id } = member
+  #recordHiddenTime({ userId, arrivedAtMs, announcedAtMs }: TrackedMember): void {
+    const visitMs = this.#nowMs - arrivedAtMs
+    const wasMostlyHidden = announcedAtMs > arrivedAtMs + visitMs / 2
+    if (wasMostlyHidden) {
+      const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
+      this.#hiddenMsByUser.set(userId, hiddenMs + visitMs)
+    }
+  }
+
+  /** Emits `leave` now, but forgets the member only once its last messages could have arrived. */
+  #leaveAndLinger(member: TrackedMember): void {
+    this.#markLeft(member)
+
+    const lingerMs = member.departure === 'left' ? DEPARTED_GRACE_MS : 0
+    this.#deadlines.set(member, this.#nowMs + lingerMs)
+    this.#effects.push({ kind: 'leave', member: member.id })
+  }
+
+  #markLeft(member: TrackedMember): void {
     member.state = 'left'
-    this.#formerVersions.set(member.peer + id, member.nextVersion - 1)
-
-    if (lingers) {
-      const lingerMs = member.departure === 'left' ? DEPARTED_GRACE_MS : 0
-      this.#deadlines.set(member, this.#nowMs + lingerMs)
-      this.#effects.push({ kind: 'leave', member: id })
-    } else {
-      this.#forget(member, true)
-    }
+    this.#formerVersions.set(member.peer + member.id, member.nextVersion - 1)
   }
 
-  #forget(member: Member, emitsLeave: boolean): void {
+  #forget(member: TrackedMember, { emitsLeave }: { emitsLeave: boolean }): void {
     const { id } = member
     this.#members.delete(id)
     this.#deadlines.delete(member)
 
     this.#effects.push({ kind: 'silenced', member: id })
-
     if (emitsLeave) {
       this.#effects.push({ kind: 'leave', member: id })
     }
-
     this.#effects.push({ kind: 'forgotten', member: id })
   }
 
@@ -473,7 +512,7 @@ export class MembershipMachine<Held>
       }
 
       if (member.state === 'left') {
-        this.#forget(member, false)
+        this.#forget(member, { emitsLeave: false })
       } else {
         this.#awaited.delete(member)
         this.#announce(member)
@@ -482,14 +521,14 @@ export class MembershipMachine<Held>
 
     for (const [id, held] of this.#held) {
       if (this.#holdEndsAtMs(held) <= this.#nowMs) {
-        this.#endHold(id, 'not-in-room')
+        this.#refuseHeld(id)
       }
     }
   }
 
   // ---- held messages ----------------------------------------------------------------------------
 
-  #hold(id: string, message: Held, bytes: number): void {
+  #hold(id: string, message: Message, bytes: number): void {
     const state = this.stateOf(id)
     if (state !== undefined && state !== 'arriving') {
       this.#effects.push({ kind: 'release', message })
@@ -513,40 +552,46 @@ export class MembershipMachine<Held>
    * Returns when the held messages will be refused, unless their sender appears in the roster
    * first.
    */
-  #holdEndsAtMs({ sinceMs }: HeldMessages<Held>): number {
+  #holdEndsAtMs({ sinceMs }: HeldMessages<Message>): number {
     const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
     return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
   }
 
-  /** Releases the sender's messages, or refuses them if a `reason` is given. */
-  #endHold(id: string, reason?: Rejection): void {
-    const { messages = [], bytes = 0 } = this.#held.get(id) ?? {}
-    this.#held.delete(id)
-    this.#heldBytes -= bytes
-
-    for (const message of messages) {
-      this.#effects.push(
-        reason === undefined ? { kind: 'release', message } : { kind: 'refuse', message, reason },
-      )
+  #releaseHeld(sender: string): void {
+    for (const message of this.#takeHeld(sender)) {
+      this.#effects.push({ kind: 'release', message })
     }
+  }
+
+  #refuseHeld(sender: string): void {
+    for (const message of this.#takeHeld(sender)) {
+      this.#effects.push({ kind: 'refuse', message, reason: 'not-in-room' })
+    }
+  }
+
+  #takeHeld(sender: string): readonly Message[] {
+    const held = this.#held.get(sender)
+    if (held === undefined) {
+      return []
+    }
+
+    this.#held.delete(sender)
+    this.#heldBytes -= held.bytes
+    return held.messages
   }
 
   // ---- the members' presence --------------------------------------------------------------------
 
-  #receivePresence(member: Member, { version, presence, source }: ReceivedPresence): void {
+  #receivePresence(member: TrackedMember, { version, presence, source }: ReceivedPresence): void {
     // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
     if (source === 'link' || this.isLarge || !member.isReachable) {
-      this.#heard(member)
+      this.#extendJoinWait(member)
       this.#awaited.delete(member)
     }
 
-    // The member may have refused ours because it did not list us yet.
-    if (
-      source === 'link' &&
-      member.ourPresence === 'unsent' &&
-      !this.isLarge &&
-      !member.departure
-    ) {
+    // The member may have refused our presence because it did not list us yet.
+    const lacksOurPresence = member.ourPresence === 'unsent' && member.departure === undefined
+    if (source === 'link' && lacksOurPresence && !this.isLarge) {
       this.#presenceDue.add(member)
     }
 
@@ -566,16 +611,12 @@ export class MembershipMachine<Held>
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
-  get isLarge(): boolean {
-    return this.#count >= SMALL_ROOM_PEERS_MAX
-  }
-
   get #publishAtMs(): number {
-    if (this.#roster === 'current' || this.#enteredAtMs === NEVER) {
+    if (this.#rosterState === 'current' || this.#enteredAtMs === NEVER) {
       return NEVER
     }
 
-    const isUrgent = this.isLarge || this.#roster === 'needed'
+    const isUrgent = this.isLarge || this.#rosterState === 'needed'
     const intervalMs = isUrgent
       ? sharedIntervalMs(this.#count, this.#otherSenders)
       : SMALL_ROOM_PUBLISH_MS
@@ -585,14 +626,14 @@ export class MembershipMachine<Held>
 
   #ownPresenceChanged(): void {
     if (this.isLarge) {
-      this.#roster = 'needed'
+      this.#rosterState = 'needed'
       return
     }
 
     this.#linkPacer.changed()
 
-    if (this.#roster === 'current') {
-      this.#roster = 'behind'
+    if (this.#rosterState === 'current') {
+      this.#rosterState = 'behind'
     }
   }
 
@@ -602,13 +643,13 @@ export class MembershipMachine<Held>
     }
 
     if (this.#publishAtMs <= this.#nowMs) {
-      this.#roster = 'current'
+      this.#rosterState = 'current'
       this.#publishedAtMs = this.#nowMs
       this.#effects.push({ kind: 'publishPresence' })
     }
 
-    for (const member of this.isLarge ? [] : this.#newMembers) {
-      if (member.ourPresence === 'unsent') {
+    for (const member of this.#newMembers) {
+      if (member.ourPresence === 'unsent' && !this.isLarge) {
         this.#presenceDue.add(member)
       }
     }
@@ -627,34 +668,34 @@ export class MembershipMachine<Held>
     }
   }
 
-  #sendChange(as: 'message' | 'datagram'): void {
+  #sendChange(transport: 'message' | 'datagram'): void {
     for (const member of this.#members.values()) {
       if (member.departure !== undefined) {
         continue
       }
 
       // While an earlier update is unacknowledged, the next reliable one has to wait.
-      const isDatagram = as === 'datagram' || member.ourPresence === 'sending'
+      const isDatagram = transport === 'datagram' || member.ourPresence === 'sending'
       if (isDatagram && member.isReachable) {
         this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
       }
 
-      if (as === 'message') {
+      if (transport === 'message') {
         this.#presenceDue.add(member)
       }
     }
   }
 
-  #sendReliably(member: Member): void {
+  #sendReliably(member: TrackedMember): void {
     this.#presenceDue.delete(member)
     member.ourPresence = 'sending'
     this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'message' })
   }
 
-  #presenceSettled(member: Member, isDelivered: boolean): void {
+  #presenceSettled(member: TrackedMember, isDelivered: boolean): void {
     member.ourPresence = isDelivered ? 'sent' : 'unsent'
-    if (!isDelivered && this.#roster === 'behind') {
-      this.#roster = 'needed'
+    if (!isDelivered && this.#rosterState === 'behind') {
+      this.#rosterState = 'needed'
     }
   }
 

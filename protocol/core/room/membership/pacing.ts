@@ -14,7 +14,7 @@ const INTERVAL_MAX_MS = 5_000
 const DELIVERIES_PER_SECOND = 5_000
 /** Each member verifies every update, so their number is limited in a smaller room too. */
 const UPDATES_PER_SECOND = 250
-/** One member may use this share of the deliveries, which leaves it room for reliable messages. */
+/** The most deliveries that one member may cause, so that it can still send reliable messages. */
 const OWN_DELIVERIES_PER_SECOND = 3_000
 /** Minimum interval between the presence updates that are sent reliably over links. */
 const RELIABLE_INTERVAL_MS = 250
@@ -26,10 +26,12 @@ const BURST = 20
  * have recently sent presence or an unreliable broadcast.
  */
 export function sharedIntervalMs(members: number, otherSenders: number): number {
-  const updateMs = 1_000 * Math.max(1 / UPDATES_PER_SECOND, members / DELIVERIES_PER_SECOND)
-  const ownMs = (1_000 * members) / OWN_DELIVERIES_PER_SECOND
-  const intervalMs = Math.max(INTERVAL_MIN_MS, ownMs, updateMs * (otherSenders + 1))
+  // How much of the room's budget one update uses, and how much of our own.
+  const roomCostMs = 1_000 * Math.max(1 / UPDATES_PER_SECOND, members / DELIVERIES_PER_SECOND)
+  const ownCostMs = (1_000 * members) / OWN_DELIVERIES_PER_SECOND
 
+  const senders = otherSenders + 1
+  const intervalMs = Math.max(INTERVAL_MIN_MS, ownCostMs, roomCostMs * senders)
   return Math.min(intervalMs, INTERVAL_MAX_MS)
 }
 
@@ -50,11 +52,14 @@ export class LinkPacer {
 
   /** Infinity if there is nothing to send. */
   get dueAtMs(): number {
-    if (this.#state === 'changed') {
-      return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
+    switch (this.#state) {
+      case 'changed':
+        return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
+      case 'unconfirmed':
+        return this.#reliableAtMs + RELIABLE_INTERVAL_MS
+      case 'settled':
+        return NEVER
     }
-
-    return this.#state === 'unconfirmed' ? this.#reliableAtMs + RELIABLE_INTERVAL_MS : NEVER
   }
 
   /** Returns how to send the presence now, or undefined if it is not due. */

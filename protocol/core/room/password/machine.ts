@@ -12,10 +12,9 @@
 //
 // The proof in the credentials can be replayed by someone who has stolen a former member's
 // identity. So before a link carries anything, its two ends exchange link proofs, which cannot be
-// older than the receiver's stay. They travel alongside the link's handshake, and add no delay.
+// older than the receiver's join. They travel alongside the link's handshake, and add no delay.
 
 import type { Machine } from '../../base/machine-interface.ts'
-import { NEVER } from '../../base/units.ts'
 
 /**
  * With the first two signals, a newcomer asks whether a member is inside, and is answered. The
@@ -95,26 +94,32 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     switch (input.kind) {
       case 'member':
         this.#members.set(input.member, input)
-        break
+        return this.#decide(nowMs)
+
       case 'departed':
         this.#members.delete(input.member)
         this.#sentAtMs.delete(input.member)
         this.#hasLinkProof.delete(input.member)
-        break
+        return this.#decide(nowMs)
+
       case 'connected':
         return this.#connected(input.joinPosition, nowMs)
+
       case 'interrupted':
         if (this.#state.kind === 'deciding') {
           this.#state = { kind: 'offline' }
         }
-        break
+        return []
+
       case 'linkWanted':
         return this.#send(input.member, 'linkRequest', nowMs)
-      case 'signal':
-        return this.#signalled(input.from, input.signal, nowMs)
-    }
 
-    return this.#decide(nowMs)
+      case 'signal':
+        return this.#receiveSignal(input.from, input.signal, nowMs)
+
+      case 'wake':
+        return this.#decide(nowMs)
+    }
   }
 
   #connected(joinPosition: number, nowMs: number): PasswordEffect[] {
@@ -130,7 +135,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     return this.#decide(nowMs)
   }
 
-  #signalled(from: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
+  #receiveSignal(from: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
     if (!this.#members.get(from)?.hasOurPassword) {
       return []
     }
@@ -151,7 +156,8 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
 
   #send(to: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
     const sentAtMs = this.#sentAtMs.get(to)
-    const isTooSoon = nowMs < (sentAtMs?.[signal] ?? -NEVER) + SIGNAL_INTERVAL_MS
+    const lastSentAtMs = sentAtMs?.[signal]
+    const isTooSoon = lastSentAtMs !== undefined && nowMs < lastSentAtMs + SIGNAL_INTERVAL_MS
     if (isTooSoon || !this.#members.get(to)?.hasOurPassword) {
       return []
     }
@@ -185,11 +191,14 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     }
 
     state.askAtMs = nowMs + QUESTION_INTERVAL_MS
-    const first = this.#questionsAsked % witnesses.length
-    const asked = [...witnesses.slice(first), ...witnesses.slice(0, first)].slice(
-      0,
-      QUESTIONS_PER_ROUND,
-    )
+    return this.#askNext(witnesses)
+  }
+
+  /** Asks a few of the witnesses, continuing where the previous round stopped. */
+  #askNext(witnesses: readonly PasswordMember[]): PasswordEffect[] {
+    const start = this.#questionsAsked % witnesses.length
+    const rotated = [...witnesses.slice(start), ...witnesses.slice(0, start)]
+    const asked = rotated.slice(0, QUESTIONS_PER_ROUND)
     this.#questionsAsked += asked.length
 
     return asked.map(({ member }) => ({ kind: 'signal', to: member, signal: 'question' }))

@@ -1,8 +1,10 @@
-// The endpoints that are not in the room, but may hold its key: those that have just left, and
-// those that the members await after a restart. The members must be told if one of them is banned.
+// Tracks the endpoints that are not in the room but may hold its key, because the members must be
+// notified if one of them is banned. There are two kinds:
 //
-// Former members are rebuilt from the log after hibernation. Awaited ones are kept only in memory,
-// so one that returns after the room has been idle for ten seconds may be told of a gap.
+// - *Former* members have just left. They are rebuilt from the log after hibernation.
+// - *Awaited* members were in the room before it restarted, according to a *witness*: a member that
+//   has already returned. They exist only in memory, so one that returns after the room has been
+//   idle for ten seconds may see a gap in the log.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -16,7 +18,7 @@ import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
 import type { Endpoint, Member } from './member.ts'
 import type { StoredEntry } from './room-log.ts'
 
-/** The most awaited endpoints in one log. Beyond it, witnesses have only their reserve. */
+/** Once this many endpoints are awaited, each witness is limited to `RESERVED_PER_WITNESS`. */
 const AWAITED_PER_LOG_MAX = 4 * AWAITED_MAX
 
 /** Each witness may name this many endpoints, however many the others have named. */
@@ -36,7 +38,7 @@ export interface Absentee extends Endpoint {
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
   #awaitedCount = 0
-  /** How many endpoints each witness has named, in all and of each peer. */
+  /** How many endpoints each witness has named, both in total and for each peer. */
   readonly #namedCounts = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
 
   all(): Absentee[] {
@@ -48,28 +50,29 @@ export class Absentees {
   }
 
   find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
-    return this.ofPeer(peer).find(
-      (each) => equalBytes(each.session, session) && (each.audience ?? audience) === audience,
-    )
+    return this.ofPeer(peer).find((absentee) => {
+      const isSameAudience = absentee.audience === undefined || absentee.audience === audience
+      return isSameAudience && equalBytes(absentee.session, session)
+    })
   }
 
-  /** Follows the leaves and revocations in the log. */
-  read({ absentee, access, frame, atMs }: StoredEntry): void {
+  /** Applies an entry of the log: a leave adds a former member, and a revocation removes one. */
+  applyEntry({ absentee, access, frame, atMs }: StoredEntry): void {
     if (absentee.length === 0) {
       return
     }
 
     const peer = absentee.slice(0, PEER_ID_BYTES)
     const session = absentee.slice(PEER_ID_BYTES)
-    const kept = this.ofPeer(peer).filter((each) => !equalBytes(each.session, session))
+    const remaining = this.ofPeer(peer).filter((other) => !equalBytes(other.session, session))
 
     if (frame[0] === FRAME.left) {
-      // A member that joins in the meantime counts its own 30 seconds.
+      // A member that joins just before the first period ends may use the key for a second one.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
-      kept.push({ peer, session, access, untilMs, replayFrom: NEVER })
+      remaining.push({ peer, session, access, untilMs, replayFrom: NEVER })
     }
 
-    this.#byPeer.set(toBase64url(peer), kept)
+    this.#byPeer.set(toBase64url(peer), remaining)
   }
 
   /**
@@ -87,7 +90,7 @@ export class Absentees {
       return false
     }
 
-    if (!this.#takePlace(witness, endpoint.peer)) {
+    if (!this.#useAllowance(witness, endpoint.peer)) {
       return false
     }
 
@@ -108,31 +111,31 @@ export class Absentees {
    * Each witness has its own allowance, so that invented endpoints do not displace real ones. A ban
    * does not refill it, which limits the key changes that a witness forces by naming a banned peer.
    */
-  #takePlace(witness: Member, peer: Uint8Array): boolean {
+  #useAllowance(witness: Member, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)
     const pairKey = witnessKey + toBase64url(peer)
     const total = this.#namedCounts.get(witnessKey) ?? 0
-    const ofPeer = this.#namedCounts.get(pairKey) ?? 0
+    const forPeer = this.#namedCounts.get(pairKey) ?? 0
 
     const totalMax = this.#awaitedCount < AWAITED_PER_LOG_MAX ? AWAITED_MAX : RESERVED_PER_WITNESS
-    if (total >= totalMax || ofPeer >= CONNECTIONS_OF_PEER_MAX) {
+    if (total >= totalMax || forPeer >= CONNECTIONS_OF_PEER_MAX) {
       return false
     }
 
     this.#awaitedCount++
     this.#namedCounts.set(witnessKey, total + 1)
-    this.#namedCounts.set(pairKey, ofPeer + 1)
+    this.#namedCounts.set(pairKey, forPeer + 1)
 
     return true
   }
 
   expire(nowMs: number): void {
     for (const [peer, absentees] of this.#byPeer) {
-      const kept = absentees.filter(({ untilMs }) => untilMs > nowMs)
-      if (kept.length === 0) {
+      const remaining = absentees.filter(({ untilMs }) => untilMs > nowMs)
+      if (remaining.length === 0) {
         this.#byPeer.delete(peer)
       } else {
-        this.#byPeer.set(peer, kept)
+        this.#byPeer.set(peer, remaining)
       }
     }
   }

@@ -42,14 +42,17 @@ export type RoomSettings = RawValuesOf<typeof ROOM_SETTINGS>
 /** Throws RangeError naming the setting that is invalid. */
 export function roomConfig(env: RoomSettings): RoomConfig {
   const settings = readSettings(ROOM_SETTINGS, env)
-  const { ROOM_TOKENS_PER_SECOND: perSecond, ROOM_BYTES_PER_SECOND: bytesPerSecond } = settings
+  const tokensPerSecond = settings.ROOM_TOKENS_PER_SECOND
+  const bytesPerSecond = settings.ROOM_BYTES_PER_SECOND
+
+  // A burst lasts as long at the configured rate as it does at the default rate.
+  const tokenBurstSeconds = limits.TOKENS_BURST / limits.TOKENS_PER_SECOND
+  const byteBurstSeconds = limits.BYTES_BURST / limits.BYTES_PER_SECOND
+
   return {
     peersMax: settings.ROOM_PEERS_MAX,
     presenceTimeoutMs: settings.PRESENCE_TIMEOUT_MS,
-    tokens: { perSecond, burst: perSecond * (limits.TOKENS_BURST / limits.TOKENS_PER_SECOND) },
-    bytes: {
-      perSecond: bytesPerSecond,
-      burst: bytesPerSecond * (limits.BYTES_BURST / limits.BYTES_PER_SECOND),
-    },
+    tokens: { perSecond: tokensPerSecond, burst: tokensPerSecond * tokenBurstSeconds },
+    bytes: { perSecond: bytesPerSecond, burst: bytesPerSecond * byteBurstSeconds },
   }
 }

@@ -1,5 +1,5 @@
-// What the room's machine (machine.ts) and its host exchange: the host's view of the sockets, the
-// inputs, and the effects.
+// The interface between the room's machine (machine.ts) and its host, which is the Durable Object
+// or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its effects.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
@@ -52,7 +52,10 @@ export type RoomInput =
   | { readonly kind: 'disconnect'; readonly member: Member; readonly code: number }
   /** A peer was banned. Each of its sockets gets a `close` input of its own. */
   | { readonly kind: 'ban'; readonly peer: Uint8Array }
-  /** Bans those without a socket that pass a test. `access` is their last such frame, or empty. */
+  /**
+   * Bans the endpoints without a socket for which `isBanned` returns true. `access` is the last
+   * frame with the endpoint's rights, or empty.
+   */
   | { readonly kind: 'banWhere'; isBanned(peer: Uint8Array, access: Uint8Array): boolean }
   /** The Worker has refused an endpoint that tried to reconnect. */
   | { readonly kind: 'refused'; readonly endpoint: Endpoint }
@@ -87,7 +90,7 @@ export type RoomEffect =
       readonly except: Member | undefined
       readonly frame: Uint8Array
       readonly lossy: boolean
-      /** If set, only the members that pass this test get the frame. */
+      /** Restricts the recipients to the members for which this returns true. */
       readonly only?: (member: Member) => boolean
     }
   /** Remove the member's socket. With a `code`, send a refusal and close the socket. */

@@ -44,7 +44,7 @@ export const CREDENTIALS_BYTES_MAX = 128
 
 /**
  * How long the log keeps an entry. This is twice as long as a silent member can stay in the room.
- * A member that returns later is told of the gap.
+ * A member that returns later sees a gap.
  */
 export const LOG_RETENTION_MS = 90_000
 
@@ -70,7 +70,7 @@ export const NOTE_LENGTH_MAX = 7 * KIB
  */
 export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
 
-/** The bytes that the room replays to one peer. Beyond that, its connections are told of a gap. */
+/** How many bytes the room replays to one peer. Beyond that, its connections see a gap. */
 export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_BYTES_MAX }
 
 /**
@@ -95,7 +95,7 @@ export const KEEP_ALIVE_MS = 10_000
 
 /**
  * A member expires this long after its last ping or message. The timeout tolerates two lost pings.
- * The next sweep closes its socket, and the member leaves 44 s after it was last heard.
+ * The next sweep closes its socket, and the member leaves 44 s after its last activity.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 

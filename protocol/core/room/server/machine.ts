@@ -18,7 +18,7 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import { take } from '../../base/token-bucket.ts'
+import { type Rate, take } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { MESSAGE_BYTES_MAX, tryFramesOf } from '../../wire/batch.ts'
 import {
@@ -32,7 +32,7 @@ import {
   type UndeliverableReason,
   WIRE_VERSION,
 } from '../../wire/frame-registry.ts'
-import { encode, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
+import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { isEpochRecord } from '../epoch-record.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
 import { extraBytesOf, extraTokensOf } from '../prices.ts'
@@ -61,8 +61,13 @@ import {
 import { type Endpoint, type Member, setMetadata } from './member.ts'
 import { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
-import { ownerOf } from './room-log.ts'
+import { ownerKey } from './room-log.ts'
 import { RoomState } from './room-state.ts'
+
+const REFUSAL_RATE: Rate = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
+
+/** Takes the place of a frame type in the refusal of a message that has none. */
+const NO_FRAME_TYPE = 0
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /**
@@ -102,7 +107,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   receive(input: RoomInput, nowMs: number): readonly RoomEffect[] {
     this.#effects = []
     this.#nowMs = nowMs
-    this.#receive(input, nowMs)
+    this.#receive(input)
 
     for (const member of this.#state?.commit() ?? []) {
       this.#emit({ kind: 'save', member })
@@ -111,30 +116,22 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#effects
   }
 
-  #receive(input: RoomInput, nowMs: number): void {
+  #receive(input: RoomInput): void {
     switch (input.kind) {
       case 'join':
         return this.#join(input.join, input.access ?? NO_BYTES, input.source)
 
       case 'message':
-        return this.#receiveMessage(input.from, input.bytes, nowMs)
+        return this.#receiveMessage(input.from, input.bytes)
 
       case 'text':
-        if (this.#charge(input.from, TOKEN_COST.message, input.length, 0, nowMs)) {
-          this.#refuseFrame(input.from, 'malformed', 0)
+        if (this.#charge(input.from, TOKEN_COST.message, input.length, NO_FRAME_TYPE)) {
+          this.#refuseFrame(input.from, 'malformed', NO_FRAME_TYPE)
         }
         return
 
-      case 'disconnect': {
-        if (input.code === CLOSE_REVOKED) {
-          // On an open edge there is no access to lose, so the claim would only force a new key.
-          const hadAccess = this.#members.accessOf(input.member).length > 0
-          return this.#disconnect(input.member, hadAccess ? 'revoked' : 'closed')
-        }
-
-        const hasLeft = this.#isLeave(input.member, input.code)
-        return this.#disconnect(input.member, hasLeft ? 'closed' : 'lost')
-      }
+      case 'disconnect':
+        return this.#disconnect(input.member, this.#removalReason(input.member, input.code))
 
       case 'slowReader':
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
@@ -146,7 +143,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#banWhere(input.isBanned)
 
       case 'refused':
-        return this.#refused(input.endpoint)
+        return this.#revokeRefused(input.endpoint)
 
       case 'close': {
         const { member, code, retryAfterMs } = input
@@ -180,7 +177,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
-    const state = this.#load()
+    const state = this.#loadState()
     const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({
       peer: member.peer,
       access,
@@ -193,9 +190,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  #refused({ peer, session }: Endpoint): void {
+  #revokeRefused({ peer, session }: Endpoint): void {
     // The room may not have noticed yet that the endpoint's socket is lost.
-    const connected = this.#members.ofPeer(peer).find((each) => equalBytes(each.session, session))
+    const connections = this.#members.ofPeer(peer)
+    const connected = connections.find((member) => equalBytes(member.session, session))
     if (connected !== undefined) {
       this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
     }
@@ -203,36 +201,56 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#membership().revoke(peer, session)
   }
 
-  /**
-   * A client leaves by closing with the normal code. A browser uses "going away" when a tab closes,
-   * but may also use it for a handshake that the page has abandoned in order to try again. So that
-   * code is a leave only on a socket that the client has used.
-   */
-  #isLeave(member: Member, code: number): boolean {
-    const wasUsed =
-      member.activeAtMs >= member.joinedAtMs || this.#members.lastPingMs(member) > member.joinedAtMs
-    return code === CLOSE_NORMAL || (code === CLOSE_GOING_AWAY && wasUsed)
+  /** Interprets the code with which a member's socket has closed. */
+  #removalReason(member: Member, closeCode: number): RemovalReason {
+    switch (closeCode) {
+      case CLOSE_NORMAL:
+        return 'closed'
+
+      case CLOSE_REVOKED: {
+        // On an open edge there is no access to lose, so the claim would only force a new key.
+        const hadAccess = this.#members.accessOf(member).length > 0
+        return hadAccess ? 'revoked' : 'closed'
+      }
+
+      case CLOSE_GOING_AWAY: {
+        // A browser uses this code when a tab closes, but also for a handshake that the page has
+        // abandoned in order to try again. So it is a leave only if the client has used the socket.
+        const hasSent = member.activeAtMs >= member.joinedAtMs
+        const wasUsed = hasSent || this.#members.lastPingMs(member) > member.joinedAtMs
+        return wasUsed ? 'closed' : 'lost'
+      }
+
+      default:
+        return 'lost'
+    }
   }
 
   #disconnect(member: Member, reason: RemovalReason, notice: RemovalNotice = {}): void {
-    const state = this.#load()
+    const state = this.#loadState()
     if (this.#removed.has(member)) {
       return
     }
 
-    // An object that wakes cannot see the sockets whose close events are still queued. In the rare
-    // case that such a socket had the only current header, the room may have reused positions.
+    // The socket belongs to an earlier log, so the current one has nothing to record.
     if (member.header.logId !== state.logId) {
       this.#removed.add(member)
-      this.#emit({ kind: 'remove', member, reason, ...notice })
-    } else if (state.isOutdatedBy(member)) {
-      this.#restart(member)
-    } else {
-      this.#membership().disconnect(member, reason, notice)
+      return this.#emit({ kind: 'remove', member, reason, ...notice })
     }
+
+    // An object that wakes cannot see the sockets whose close events are still queued. In the rare
+    // case that such a socket had the only current header, the room may have reused positions.
+    if (state.isOutdatedBy(member)) {
+      return this.#restart(member)
+    }
+
+    this.#membership().disconnect(member, reason, notice)
   }
 
-  /** Closes all sockets and forgets everything. Clients recover from this as from a crash. */
+  /**
+   * Closes all sockets and forgets everything. Clients recover from this as from a crash.
+   * `unlisted` are members that the host may no longer list.
+   */
   #restart(...unlisted: Member[]): void {
     for (const member of [...unlisted, ...this.#members.all()]) {
       if (!this.#removed.has(member)) {
@@ -244,10 +262,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#state = undefined
   }
 
-  #load(): RoomState {
-    this.#state ??= RoomState.restore(
-      [...this.#members.all()].filter((member) => !this.#removed.has(member)),
-    )
+  #loadState(): RoomState {
+    if (this.#state === undefined) {
+      const connected = [...this.#members.all()].filter((member) => !this.#removed.has(member))
+      this.#state = RoomState.restore(connected)
+    }
 
     if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
       this.#restart()
@@ -262,7 +281,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return new Membership({
       members: this.#members,
       config: this.#config,
-      state: this.#load(),
+      state: this.#loadState(),
       originBytes: this.#originBytes,
       removed: this.#removed,
       replayedBytes: this.#replayedBytes,
@@ -273,10 +292,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- messages from members --------------------------------------------------------------------
 
-  #receiveMessage(from: Member, bytes: Uint8Array, nowMs: number): void {
+  #receiveMessage(from: Member, bytes: Uint8Array): void {
     const type = bytes[0] ?? 0
     if (bytes.length > MESSAGE_BYTES_MAX) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs)) {
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
         this.#refuseFrame(from, 'too-large', type)
       }
 
@@ -285,7 +304,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     // Fast path: most messages are a single relayed frame.
     if (type === FRAME.relay || type === FRAME.signal) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs)) {
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
         this.#relay(from, bytes)
       }
 
@@ -293,30 +312,36 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
 
     const frames = tryFramesOf(bytes)
-    const cost = frames === undefined ? TOKEN_COST.message : this.#costOf(frames)
-    const appendCost = (frames ?? []).reduce((sum, frame) => sum + extraBytesOf(frame), 0)
-    if (!this.#charge(from, cost, bytes.length + appendCost, type, nowMs)) {
+    if (frames === undefined) {
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
+        this.#refuseFrame(from, 'malformed', type)
+      }
+
       return
     }
 
-    if (frames === undefined) {
-      return this.#refuseFrame(from, 'malformed', type)
+    const appendCost = frames.reduce((sum, frame) => sum + extraBytesOf(frame), 0)
+    if (!this.#charge(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
+      return
     }
 
+    // Appends also count against a limit that all of the peer's connections share.
     if (appendCost > 0) {
-      const allowance = this.#appendedBytes.take(from.peer, appendCost, nowMs)
+      const allowance = this.#appendedBytes.take(from.peer, appendCost, this.#nowMs)
       if (!allowance.ok) {
-        return this.#rateLimit(from, type, allowance.retryAfterMs, nowMs)
+        return this.#rateLimit(from, type, allowance.retryAfterMs)
       }
     }
 
     for (const frame of frames) {
-      this.#receiveFrame(from, frame, nowMs)
+      this.#receiveFrame(from, frame)
     }
   }
 
-  #receiveFrame(from: Member, bytes: Uint8Array, nowMs: number): void {
+  #receiveFrame(from: Member, bytes: Uint8Array): void {
     const type = bytes[0] as number
+
+    // These frames are forwarded without being decoded.
     switch (type) {
       case FRAME.relay:
       case FRAME.signal:
@@ -336,16 +361,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
 
       case 'metadata':
-        if (frame.metadata.length > METADATA_BYTES_MAX) {
-          return this.#refuseFrame(from, 'too-large', type)
-        }
-
-        setMetadata(from, frame.metadata, this.#originBytes)
-        this.#emit({ kind: 'save', member: from })
-        return this.#announceMetadata(from)
+        return this.#updateMetadata(from, frame.metadata)
 
       case 'append':
-        return this.#append(from, frame, nowMs)
+        return this.#append(from, frame)
 
       case 'awaiting':
         return this.#membership().expect(frame.members, from)
@@ -353,11 +372,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'passWanted':
         return this.#emit({ kind: 'renewPass', member: from })
 
-      case 'sweep': {
-        const reply = encode({ kind: 'swept', nowMs: Math.floor(nowMs) })
-        this.#emit({ kind: 'send', to: from, frame: reply })
+      case 'sweep':
+        this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
         return this.#membership().sweep(from)
-      }
 
       default:
         return this.#refuseFrame(from, 'unexpected', type)
@@ -373,18 +390,18 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const address = readAddress(bytes)
     const to = this.#members.at(address)
     if (to === undefined || this.#removed.has(to)) {
-      return this.#undeliverable(from, address, 'gone')
+      return this.#reportUndeliverable(from, address, 'gone')
     }
 
     if (this.#members.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
-      return this.#undeliverable(from, address, 'slow')
+      return this.#reportUndeliverable(from, address, 'slow')
     }
 
     writeAddress(bytes, from.address)
     this.#emit({ kind: 'send', to, frame: bytes })
   }
 
-  #append(from: Member, { token, payload }: FrameOf<'append'>, nowMs: number): void {
+  #append(from: Member, { token, payload }: FrameOf<'append'>): void {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
     }
@@ -393,7 +410,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#refuseFrame(from, 'not-allowed', FRAME.append)
     }
 
-    const state = this.#load()
+    const state = this.#loadState()
     if (this.#removed.has(from)) {
       return
     }
@@ -401,13 +418,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
-    state.append(
-      { sender: address, owner: ownerOf(from.peer), audience, token, frame },
-      nowMs,
-      from,
-    )
+    const entry = { sender: address, owner: ownerKey(from.peer), audience, token, frame }
+    state.append(entry, this.#nowMs, from)
 
-    this.#sendToAudience(from, frame, false)
+    this.#sendToAudience(from, frame, { lossy: false })
 
     // Members with another password get only the position, so that they see no gap.
     const isStranger = (member: Member) => member.audience !== audience
@@ -416,7 +430,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       this.#emit({ kind: 'sendAll', except: from, frame: empty, lossy: false, only: isStranger })
     }
 
-    this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'appended', position, token }) })
+    this.#send(from, { kind: 'appended', position, token })
   }
 
   /** A member without the right to send still takes its turn at replacing the room key. */
@@ -438,31 +452,34 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
 
     writeAddress(bytes, from.address)
-    this.#sendToAudience(from, bytes, true)
+    this.#sendToAudience(from, bytes, { lossy: true })
   }
 
-  #sendToAudience(from: Member, frame: Uint8Array, lossy: boolean): void {
+  #updateMetadata(from: Member, metadata: Uint8Array): void {
+    if (metadata.length > METADATA_BYTES_MAX) {
+      return this.#refuseFrame(from, 'too-large', FRAME.metadata)
+    }
+
+    setMetadata(from, metadata, this.#originBytes)
+    this.#emit({ kind: 'save', member: from })
+
+    const frame = encode({ kind: 'metadata', address: from.address, metadata: from.metadata })
+    this.#sendToAudience(from, frame, { lossy: false })
+  }
+
+  #sendToAudience(from: Member, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
     const only = (member: Member) => member.audience === from.audience
     this.#emit({ kind: 'sendAll', except: from, frame, lossy, only })
   }
 
-  #announceMetadata(member: Member): void {
-    const frame = encode({ kind: 'metadata', address: member.address, metadata: member.metadata })
-    this.#sendToAudience(member, frame, false)
-  }
-
-  #undeliverable(from: Member, address: number, reason: UndeliverableReason): void {
+  #reportUndeliverable(from: Member, address: number, reason: UndeliverableReason): void {
     this.#emit({ kind: 'drop', reason: reason === 'gone' ? 'no-such-member' : 'slow-receiver' })
-    this.#emit({
-      kind: 'send',
-      to: from,
-      frame: encode({ kind: 'undeliverable', address, reason }),
-    })
+    this.#send(from, { kind: 'undeliverable', address, reason })
   }
 
   // ---- rate limits and refusals -----------------------------------------------------------------
 
-  #costOf(frames: readonly Uint8Array[]): number {
+  #tokenCost(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
     for (const frame of frames) {
       cost += extraTokensOf(frame, () => this.#members.count)
@@ -472,7 +489,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
-  #charge(from: Member, cost: number, length: number, type: number, nowMs: number): boolean {
+  #charge(from: Member, cost: number, length: number, type: number): boolean {
+    const nowMs = this.#nowMs
     const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, cost, nowMs)
     const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, length, nowMs)
     this.#emit({ kind: 'save', member: from })
@@ -489,7 +507,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       tokens.ok ? 0 : tokens.retryAfterMs,
       bytes.ok ? 0 : bytes.retryAfterMs,
     )
-    this.#rateLimit(from, type, retryAfterMs, nowMs)
+    this.#rateLimit(from, type, retryAfterMs)
 
     return false
   }
@@ -498,23 +516,22 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * Sends one refusal that says how long to wait, and closes the socket if it keeps exceeding the
    * limit.
    */
-  #rateLimit(from: Member, refusedType: number, retryAfterMs: number, nowMs: number): void {
+  #rateLimit(from: Member, refusedType: number, retryAfterMs: number): void {
+    const nowMs = this.#nowMs
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
 
-    const refusals = take(from.refusalsPaidUntilMs, REFUSALS, 1, nowMs)
+    const refusals = take(from.refusalsPaidUntilMs, REFUSAL_RATE, 1, nowMs)
     if (!refusals.ok) {
       return this.#disconnect(from, 'expelled', { code: 'flooding' })
     }
 
     from.refusalsPaidUntilMs = refusals.paidUntilMs
 
-    if (nowMs < from.refusedUntilMs) {
-      return
+    const wasAlreadyRefused = nowMs < from.refusedUntilMs
+    if (!wasAlreadyRefused) {
+      from.refusedUntilMs = nowMs + retryAfterMs
+      this.#send(from, { kind: 'refusal', code: 'rate-limited', refusedType, retryAfterMs })
     }
-
-    from.refusedUntilMs = nowMs + retryAfterMs
-    const frame = encode({ kind: 'refusal', code: 'rate-limited', refusedType, retryAfterMs })
-    this.#emit({ kind: 'send', to: from, frame })
   }
 
   #refuseFrame(
@@ -523,8 +540,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     refusedType: number,
   ): void {
     this.#emit({ kind: 'drop', reason: code })
-    const frame = encode({ kind: 'refusal', code, refusedType, retryAfterMs: 0 })
-    this.#emit({ kind: 'send', to: from, frame })
+    this.#send(from, { kind: 'refusal', code, refusedType, retryAfterMs: 0 })
+  }
+
+  #send(to: Member, frame: Frame): void {
+    this.#emit({ kind: 'send', to, frame: encode(frame) })
   }
 
   #emit(effect: RoomEffect): void {
@@ -532,16 +552,15 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 }
 
-const REFUSALS = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
+// These two access single bytes, because a DataView would be allocated for every relayed frame.
 
 function readAddress(frame: Uint8Array): number {
-  const high = ((frame[ADDRESS_AT] as number) << 8) | (frame[ADDRESS_AT + 1] as number)
-  return (
-    ((high << 16) |
-      ((frame[ADDRESS_AT + 2] as number) << 8) |
-      (frame[ADDRESS_AT + 3] as number)) >>>
-    0
-  )
+  let address = 0
+  for (let index = ADDRESS_AT; index < PAYLOAD_AT; index++) {
+    address = (address << 8) | (frame[index] as number)
+  }
+
+  return address >>> 0
 }
 
 function writeAddress(frame: Uint8Array, address: number): void {

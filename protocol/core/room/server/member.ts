@@ -74,8 +74,10 @@ export function setMetadata(member: Member, metadata: Uint8Array, originBytes: n
 
 export const RECORD_VERSION = 6
 
+const FLOAT_BYTES = 8
+
 /** These fields, and then those of the header, are stored as 64-bit floats. */
-const NUMBERS = [
+const NUMBER_FIELDS = [
   'address',
   'audience',
   'joinPosition',
@@ -87,7 +89,7 @@ const NUMBERS = [
   'refusalsPaidUntilMs',
   'refusedUntilMs',
 ] as const
-const HEADER_NUMBERS = [
+const HEADER_FIELDS = [
   'logId',
   'revision',
   'position',
@@ -95,11 +97,12 @@ const HEADER_NUMBERS = [
   'reconnecting',
 ] as const
 
+// The offsets of the fields in a record. The first byte is `RECORD_VERSION`.
 const PEER_AT = 1
 const SESSION_AT = PEER_AT + PEER_ID_BYTES
 const NUMBERS_AT = SESSION_AT + SESSION_BYTES
-const HEADER_AT = NUMBERS_AT + 8 * NUMBERS.length
-const CREDENTIALS_LENGTH_AT = HEADER_AT + 8 * HEADER_NUMBERS.length
+const HEADER_AT = NUMBERS_AT + FLOAT_BYTES * NUMBER_FIELDS.length
+const CREDENTIALS_LENGTH_AT = HEADER_AT + FLOAT_BYTES * HEADER_FIELDS.length
 const METADATA_LENGTH_AT = CREDENTIALS_LENGTH_AT + 1
 const SHARE_LENGTH_AT = METADATA_LENGTH_AT + 2
 /** The credentials, the metadata and the share follow. */
@@ -109,19 +112,20 @@ const FIXED_BYTES = SHARE_LENGTH_AT + 2
  * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
  * if it has the right length.
  */
-export function packMember(member: Member, last?: Uint8Array): Uint8Array {
+export function packMember(member: Member, previous?: Uint8Array): Uint8Array {
   const { credentials, metadata, share } = member
   const metadataAt = FIXED_BYTES + credentials.length
   const shareAt = metadataAt + metadata.length
   const length = shareAt + share.length
-  const record = last?.length === length ? last : new Uint8Array(length)
+
+  const record = previous?.length === length ? previous : new Uint8Array(length)
   const view = new DataView(record.buffer, record.byteOffset, length)
 
   view.setUint8(0, RECORD_VERSION)
   record.set(member.peer, PEER_AT)
   record.set(member.session, SESSION_AT)
-  writeNumbers(view, NUMBERS_AT, NUMBERS, member)
-  writeNumbers(view, HEADER_AT, HEADER_NUMBERS, member.header)
+  writeNumbers(view, NUMBERS_AT, NUMBER_FIELDS, member)
+  writeNumbers(view, HEADER_AT, HEADER_FIELDS, member.header)
 
   view.setUint8(CREDENTIALS_LENGTH_AT, credentials.length)
   view.setUint16(METADATA_LENGTH_AT, metadata.length)
@@ -152,8 +156,8 @@ export function unpackMember(record: Uint8Array): Member | undefined {
   return {
     peer: record.slice(PEER_AT, SESSION_AT),
     session: record.slice(SESSION_AT, NUMBERS_AT),
-    ...readNumbers(view, NUMBERS_AT, NUMBERS),
-    header: readNumbers(view, HEADER_AT, HEADER_NUMBERS),
+    ...readNumbers(view, NUMBERS_AT, NUMBER_FIELDS),
+    header: readNumbers(view, HEADER_AT, HEADER_FIELDS),
     credentials: record.slice(FIXED_BYTES, metadataAt),
     metadata: record.slice(metadataAt, shareAt),
     share: record.subarray(shareAt),
@@ -167,7 +171,7 @@ function writeNumbers<Name extends string>(
   values: Readonly<Record<Name, number>>,
 ): void {
   for (const [index, name] of names.entries()) {
-    view.setFloat64(offset + 8 * index, values[name])
+    view.setFloat64(offset + FLOAT_BYTES * index, values[name])
   }
 }
 
@@ -176,6 +180,6 @@ function readNumbers<Name extends string>(
   offset: number,
   names: readonly Name[],
 ): Record<Name, number> {
-  const entries = names.map((name, index) => [name, view.getFloat64(offset + 8 * index)])
+  const entries = names.map((name, index) => [name, view.getFloat64(offset + FLOAT_BYTES * index)])
   return Object.fromEntries(entries)
 }

@@ -11,7 +11,7 @@ import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
+import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
@@ -63,17 +63,21 @@ export class Membership {
 
   /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
   join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
-    if (source !== undefined && this.#placesReservedBy(source, join) >= source.placesLeft) {
+    if (source !== undefined && this.#countReservedPlaces(source, join) >= source.placesLeft) {
       return this.#context.emit({ kind: 'refuseJoin', code: 'edge-busy' })
     }
 
     const credentials = join.stay?.credentials ?? NO_BYTES
-    const ofPeer = this.#context.members.ofPeer(join.peer)
-    const connected = ofPeer.find(
+    const peerConnections = this.#context.members.ofPeer(join.peer)
+    const connected = peerConnections.find(
       (member) => equalBytes(member.session, join.session) && !this.#context.removed.has(member),
     )
+
+    // Members that have expired must not take up the place that this one needs.
     this.sweep(connected)
 
+    // A known session with the same credentials continues its membership. With other credentials,
+    // the endpoint has left and is joining again.
     if (connected !== undefined) {
       if (equalBytes(connected.credentials, credentials)) {
         return this.#replaceSocket(connected, join)
@@ -82,7 +86,7 @@ export class Membership {
       this.disconnect(connected, 'closed', { code: 'superseded' })
     }
 
-    const reconnecting = this.#state.reconnectingAs(join)
+    const reconnecting = this.#state.findReconnecting(join)
     if (reconnecting !== undefined) {
       if (equalBytes(reconnecting.member.credentials, credentials)) {
         return this.#readmit(reconnecting, join)
@@ -91,33 +95,36 @@ export class Membership {
       this.#stopWaitingFor(reconnecting, 'closed')
     }
 
-    if (this.#makePlaceFor(join.peer, ofPeer)) {
+    if (this.#makePlaceFor(join.peer, peerConnections)) {
       this.#admit(join, credentials, access)
     } else {
       this.#context.emit({ kind: 'refuseJoin', code: 'room-full' })
     }
   }
 
-  /** Counts an address's other reconnecting members, which have places but no sockets. */
-  #placesReservedBy({ hash }: JoinSource, join: JoinFrame): number {
-    const own = this.#state.reconnectingAs(join)
-    return [...this.#state.reconnecting()].filter(
+  /** Counts an IP address's other reconnecting members, which have places but no sockets. */
+  #countReservedPlaces({ hash }: JoinSource, join: JoinFrame): number {
+    const own = this.#state.findReconnecting(join)
+    const reserved = [...this.#state.reconnecting()].filter(
       (record) => record !== own && record.source === hash && record.untilMs > this.#context.nowMs,
-    ).length
+    )
+
+    return reserved.length
   }
 
   /** Returns false if the room, or the peer's share of it, is full. */
-  #makePlaceFor(peer: Uint8Array, ofPeer: readonly Member[]): boolean {
+  #makePlaceFor(peer: Uint8Array, peerConnections: readonly Member[]): boolean {
     const { removed, config } = this.#context
-    const connections = ofPeer.filter((member) => !removed.has(member)).length
-    if (connections >= CONNECTIONS_OF_PEER_MAX) {
+    const connectedCount = peerConnections.filter((member) => !removed.has(member)).length
+    if (connectedCount >= CONNECTIONS_OF_PEER_MAX) {
       return false
     }
 
     // A tab that keeps crashing must not lock its peer out, so its oldest session gives way.
-    const lost = this.#reconnectingOf(peer)
-    if (lost[0] !== undefined && connections + lost.length >= CONNECTIONS_OF_PEER_MAX) {
-      this.#stopWaitingFor(lost[0], 'timeout')
+    const reconnecting = this.#reconnectingSessions(peer)
+    const [oldest] = reconnecting
+    if (oldest !== undefined && connectedCount + reconnecting.length >= CONNECTIONS_OF_PEER_MAX) {
+      this.#stopWaitingFor(oldest, 'timeout')
     }
 
     return this.#size() < config.peersMax
@@ -139,16 +146,16 @@ export class Membership {
     }
 
     const member = newMember(entry, nowMs, join.stay?.audience)
-    this.#state.connected(member)
+    this.#state.addConnected(member)
 
-    // A reader of the log finds the current metadata in the roster.
-    const logged = { ...entry, metadata: NO_BYTES }
-    const frame = encode({ kind: 'joined', member: logged, hello: NO_BYTES })
+    // The log omits the metadata, because its readers find the current value in the roster.
+    const withoutMetadata = { ...entry, metadata: NO_BYTES }
+    const frame = encode({ kind: 'joined', member: withoutMetadata, hello: NO_BYTES })
     this.#state.append({ sender: ROOM_ITSELF, frame, access }, nowMs, member)
 
     emit({ kind: 'accept', member })
     this.#welcome(member, join, { resumed: false, greeted: hello.length > 0 })
-    this.#announce(member, encode({ kind: 'joined', member, hello }))
+    this.#announce(encode({ kind: 'joined', member, hello }), { except: member })
   }
 
   #readmit(record: ReconnectingMember, join: JoinFrame): void {
@@ -156,8 +163,8 @@ export class Membership {
     const connectedAtMs = this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs)
     const member = newMember({ ...record.member, connectedAtMs }, nowMs, record.audience)
 
-    this.#state.forget(record)
-    this.#state.connected(member)
+    this.#state.removeReconnecting(record)
+    this.#state.addConnected(member)
     this.#resume(member, join)
   }
 
@@ -174,19 +181,19 @@ export class Membership {
 
     emit({ kind: 'accept', member })
     this.#welcome(member, join, { resumed: true, greeted: false })
-    this.#announce(member, encode({ kind: 'returned', member }))
+    this.#announce(encode({ kind: 'returned', member }), { except: member })
   }
 
   /** Sends the room's limits, the entries that the member has missed, and the other members. */
-  #welcome(member: Member, join: JoinFrame, how: { resumed: boolean; greeted: boolean }): void {
+  #welcome(member: Member, join: JoinFrame, flags: Pick<WelcomeFrame, 'resumed' | 'greeted'>): void {
     const { config, nowMs, emit } = this.#context
     const { peersMax, presenceTimeoutMs, tokens, bytes } = config
     const welcome = encode({
       kind: 'welcome',
       version: WIRE_VERSION,
-      ...how,
+      ...flags,
       address: member.address,
-      keepAliveMs: keepAliveMsOf(config),
+      keepAliveMs: keepAliveIntervalMs(config),
       presenceTimeoutMs,
       peersMax,
       tokensPerSecond: tokens.perSecond,
@@ -202,7 +209,10 @@ export class Membership {
 
     const rights = [...this.#state.reconnecting()].map(({ access }) => access)
     const roster = rosterFrames(this.#rosterFor(member))
-    for (const frame of [welcome, ...this.#replayFor(member, join), ...rights, ...roster]) {
+    const replay = this.#replayFor(member, join)
+
+    // On an open edge, the frames with rights are empty.
+    for (const frame of [welcome, ...replay, ...rights, ...roster]) {
       if (frame.length > 0) {
         emit({ kind: 'send', to: member, frame })
       }
@@ -210,8 +220,9 @@ export class Membership {
   }
 
   /**
-   * A log that is older than the member's is not replayed: the member is back from another edge,
-   * and would take the leaves that its move has caused here for real ones.
+   * Returns the frames that the member has missed. If our log is older than the one that the member
+   * has read, it is returning from another edge. It then gets no replay, because it would mistake
+   * the leaves that the move caused here for real ones.
    */
   #replayFor(member: Member, { stay }: JoinFrame): Uint8Array[] {
     const { replayedBytes, nowMs } = this.#context
@@ -223,24 +234,26 @@ export class Membership {
       stay.logId === this.#state.logId
         ? this.#state.entriesAfter(Math.max(stay.position, member.joinPosition - 1))
         : this.#entriesSinceRestart(member)
-    const frames = entries.flatMap((entry) => replayOf(entry, member))
+    const frames = entries.flatMap((entry) => replayFrames(entry, member))
 
     const bytes = frames.reduce((sum, frame) => sum + frame.length, 0)
     return replayedBytes.take(member.peer, bytes, nowMs).ok ? frames : []
   }
 
   /**
-   * Anyone can claim to have been a member before a restart, so it counts only if another member
-   * awaits it. The joins of the current members are no secret, because the roster lists them.
+   * Returns the entries of a new log that the member may see. Anyone can claim to have been a
+   * member before the restart, so that claim counts only if another member awaits this one. The
+   * joins of the current members are always included, because the roster lists them anyway.
    */
   #entriesSinceRestart(member: Member): StoredEntry[] {
     const awaitedFrom = this.#state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
     const first = Math.min(member.joinPosition, awaitedFrom)
-    const joins = new Set([...this.#rosterFor(member)].map(({ joinPosition }) => joinPosition))
+    const roster = [...this.#rosterFor(member)]
+    const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
 
     return this.#state
       .entriesAfter(0)
-      .filter(({ position }) => position >= first || joins.has(position))
+      .filter(({ position }) => position >= first || joinPositions.has(position))
   }
 
   /** Records whom a member awaits after a restart. They may have been banned in the meantime. */
@@ -262,7 +275,7 @@ export class Membership {
       yield ownEntry(member)
     }
 
-    for (const other of this.#connected()) {
+    for (const other of this.#connectedMembers()) {
       if (other !== member) {
         yield other
       }
@@ -295,8 +308,9 @@ export class Membership {
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
     const access = members.accessOf(member)
     const source = members.sourceOf(member)
+
     removed.add(member)
-    this.#state.disconnected(member)
+    this.#state.removeConnected(member)
     emit({ kind: 'remove', member, reason, ...notice })
 
     if (reason === 'closed' || reason === 'revoked') {
@@ -308,7 +322,7 @@ export class Membership {
     }
 
     const { address, peer, session, joinPosition, credentials, metadata } = member
-    this.#state.remember({
+    this.#state.addReconnecting({
       kind: 'reconnecting',
       member: { address, peer, session, joinPosition, connectedAtMs: 0, credentials, metadata },
       untilMs,
@@ -319,7 +333,7 @@ export class Membership {
     })
 
     const graceMs = Math.ceil(untilMs - nowMs)
-    this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
+    this.#announce( encode({ kind: 'reconnecting', address, graceMs }))
   }
 
   /**
@@ -327,17 +341,19 @@ export class Membership {
    * that endpoint has lost access.
    */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
-    const isAffected = (each: Endpoint) =>
-      session === undefined || equalBytes(each.session, session)
+    const isAffected = (endpoint: Endpoint) =>
+      session === undefined || equalBytes(endpoint.session, session)
 
-    for (const record of this.#reconnectingOf(peer).filter(({ member }) => isAffected(member))) {
-      this.#stopWaitingFor(record, 'revoked')
+    for (const record of this.#reconnectingSessions(peer)) {
+      if (isAffected(record.member)) {
+        this.#stopWaitingFor(record, 'revoked')
+      }
     }
 
     for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
       const position = this.#state.position + 1
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
-      this.#log({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
+      this.#appendAndAnnounce({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
     }
   }
 
@@ -355,8 +371,8 @@ export class Membership {
       }
     }
 
-    for (const member of this.#connected()) {
-      if (member !== except && nowMs - this.#heardAtMs(member) > config.presenceTimeoutMs) {
+    for (const member of this.#connectedMembers()) {
+      if (member !== except && nowMs - this.#lastActivityMs(member) > config.presenceTimeoutMs) {
         this.disconnect(member, 'vanished', { code: 'vanished' })
       }
     }
@@ -369,15 +385,16 @@ export class Membership {
       return nowMs
     }
 
-    return Math.min(nowMs, this.#heardAtMs(member) + keepAliveMsOf(config) + PONG_TIMEOUT_MS)
+    const nextPingAtMs = this.#lastActivityMs(member) + keepAliveIntervalMs(config)
+    return Math.min(nowMs, nextPingAtMs + PONG_TIMEOUT_MS)
   }
 
-  #heardAtMs(member: Member): number {
+  #lastActivityMs(member: Member): number {
     return Math.max(this.#context.members.lastPingMs(member), member.activeAtMs)
   }
 
   #stopWaitingFor(record: ReconnectingMember, reason: LeftReason): void {
-    this.#state.forget(record)
+    this.#state.removeReconnecting(record)
     this.#logLeave(record.member, reason, record.access)
   }
 
@@ -388,40 +405,42 @@ export class Membership {
   ): void {
     const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
     const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
-    this.#log({ frame, absentee, access })
+    this.#appendAndAnnounce({ frame, absentee, access })
   }
 
-  #log(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
+  #appendAndAnnounce(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
     this.#state.append({ sender: ROOM_ITSELF, ...details }, this.#context.nowMs)
-    this.#announce(undefined, details.frame)
+    this.#announce( details.frame)
   }
 
-  #announce(except: Member | undefined, frame: Uint8Array): void {
+  #announce(frame: Uint8Array, { except }: { except?: Member } = {}): void {
     this.#context.emit({ kind: 'sendAll', except, frame, lossy: false })
   }
 
-  #connected(): Member[] {
+  #connectedMembers(): Member[] {
     const { members, removed } = this.#context
     return [...members.all()].filter((member) => !removed.has(member))
   }
 
-  #reconnectingOf(peer: Uint8Array): ReconnectingMember[] {
+  #reconnectingSessions(peer: Uint8Array): ReconnectingMember[] {
     return [...this.#state.reconnecting()].filter(({ member }) => equalBytes(member.peer, peer))
   }
 
   #size(): number {
-    return this.#connected().length + this.#state.reconnectingCount
+    return this.#connectedMembers().length + this.#state.reconnectingCount
   }
 }
 
 /** Returns the frames with which an entry is replayed to a member. */
-function replayOf(entry: StoredEntry, member: Member): Uint8Array[] {
+function replayFrames(entry: StoredEntry, member: Member): Uint8Array[] {
   const { sender, position, token, frame } = entry
   if (sender === ROOM_ITSELF) {
     return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
   }
 
-  if (sender === member.address && position > member.joinPosition) {
+  // The address may have belonged to another member before this one joined.
+  const isOwnFrame = sender === member.address && position > member.joinPosition
+  if (isOwnFrame) {
     return [encode({ kind: 'appended', position, token })]
   }
 
@@ -432,25 +451,27 @@ function replayOf(entry: StoredEntry, member: Member): Uint8Array[] {
   return [frame]
 }
 
-function keepAliveMsOf({ presenceTimeoutMs }: RoomConfig): number {
+/** A member can lose two pings without reaching the presence timeout. */
+function keepAliveIntervalMs({ presenceTimeoutMs }: RoomConfig): number {
   return Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3))
 }
 
+/** Splits the roster into frames of at most `ROSTER_FRAME_BYTES`. */
 function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
   const frames: Uint8Array[] = []
   let part: RosterMember[] = []
   let bytes = 0
 
   for (const member of members) {
-    const more = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
-    if (bytes + more > ROSTER_FRAME_BYTES) {
+    const memberBytes = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
+    if (bytes + memberBytes > ROSTER_FRAME_BYTES) {
       frames.push(encode({ kind: 'roster', last: false, members: part }))
       part = []
       bytes = 0
     }
 
     part.push(member)
-    bytes += more
+    bytes += memberBytes
   }
 
   frames.push(encode({ kind: 'roster', last: true, members: part }))

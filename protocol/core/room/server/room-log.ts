@@ -21,7 +21,7 @@ export interface StoredEntry {
   readonly atMs: number
   /** The address of the member that appended the frame, or `ROOM_ITSELF`. */
   readonly sender: number
-  /** The peer that the entry counts against (see `ownerOf`). Empty for the room's own entries. */
+  /** The peer that the entry counts against (see `ownerKey`). Empty for the room's own entries. */
   readonly owner: string
   /** The sender's audience. Other members get the frame without its payload. */
   readonly audience: number
@@ -35,7 +35,8 @@ export interface StoredEntry {
   readonly frame: Uint8Array
 }
 
-interface Usage {
+/** The part of the log that one peer occupies. */
+interface OwnerUsage {
   readonly entries: Queue<StoredEntry>
   bytes: number
 }
@@ -43,7 +44,7 @@ interface Usage {
 export class RoomLog {
   /** In the order of their positions. */
   readonly #entries = new Set<StoredEntry>()
-  readonly #byOwner = new Map<string, Usage>()
+  readonly #byOwner = new Map<string, OwnerUsage>()
   readonly #onEvicted: (entry: StoredEntry) => void
   #bytes = 0
 
@@ -54,11 +55,12 @@ export class RoomLog {
   /** Entries must be added in the order of their positions. */
   add(entry: StoredEntry): void {
     const usage = this.#byOwner.get(entry.owner) ?? { entries: new Queue(), bytes: 0 }
-    usage.entries.push(entry)
-    usage.bytes += sizeOf(entry)
     this.#byOwner.set(entry.owner, usage)
+    usage.entries.push(entry)
+    usage.bytes += entryBytes(entry)
+
     this.#entries.add(entry)
-    this.#bytes += sizeOf(entry)
+    this.#bytes += entryBytes(entry)
 
     while (this.#bytes > LOG_BYTES_MAX) {
       this.#evictOldestOf(this.#heaviestOwner())
@@ -91,25 +93,25 @@ export class RoomLog {
   }
 
   #evictOldestOf(owner: string): void {
-    const usage = this.#byOwner.get(owner) as Usage
+    const usage = this.#byOwner.get(owner) as OwnerUsage
     const entry = usage.entries.shift() as StoredEntry
-    usage.bytes -= sizeOf(entry)
+    usage.bytes -= entryBytes(entry)
 
     if (usage.entries.length === 0) {
       this.#byOwner.delete(owner)
     }
 
     this.#entries.delete(entry)
-    this.#bytes -= sizeOf(entry)
+    this.#bytes -= entryBytes(entry)
     this.#onEvicted(entry)
   }
 }
 
-export function sizeOf({ absentee, access, frame }: StoredEntry): number {
+export function entryBytes({ absentee, access, frame }: StoredEntry): number {
   return ENTRY_OVERHEAD_BYTES + absentee.length + access.length + frame.length
 }
 
 /** Half of a peer id is enough to tell peers apart, and leaves more of an attachment for frames. */
-export function ownerOf(peer: Uint8Array): string {
+export function ownerKey(peer: Uint8Array): string {
   return toBase64url(peer.subarray(0, peer.length / 2))
 }

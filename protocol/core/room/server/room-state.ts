@@ -1,8 +1,10 @@
-// What a room knows besides its sockets: its log, and the members that are reconnecting. This
-// class keeps both in the connected members' records, and rebuilds them after hibernation.
+// The state that a room has besides its sockets: its log, and the members that are reconnecting.
+// The room uses no storage. Instead, this class saves both in the attachments of the connected
+// members' sockets, and rebuilds them after hibernation.
 //
-// The records themselves are spread over all members (shares.ts). The room's counters are in a
-// small *header*, which each change writes to a few members. The newest copy counts.
+// Log entries and reconnecting members are spread over all attachments (shares.ts). The room's
+// counters form a small *header*, which each change writes to a few attachments. The copy with the
+// highest revision is the current one.
 
 import { toBase64url } from '../../base/encoding.ts'
 import { NO_BYTES } from '../../base/units.ts'
@@ -56,15 +58,17 @@ export class RoomState {
    * missing, in which case the room could never announce that member's leave.
    */
   static restore(members: readonly Member[]): RoomState | undefined {
-    const [header] = members.map((member) => member.header).sort(byNewestRevision)
+    const headers = members.map((member) => member.header)
+    const [header] = headers.sort(byNewestRevision)
     if (header === undefined) {
       return undefined
     }
 
     const state = new RoomState(header)
-    const entries: StoredEntry[] = []
+    const records = members.flatMap((member) => state.#shares.restore(member))
 
-    for (const record of members.flatMap((member) => state.#shares.restore(member))) {
+    const entries: StoredEntry[] = []
+    for (const record of records) {
       if (record.kind === 'entry') {
         entries.push(record)
       } else {
@@ -72,12 +76,14 @@ export class RoomState {
       }
     }
 
-    for (const entry of entries.sort((one, other) => one.position - other.position)) {
+    entries.sort((one, other) => one.position - other.position)
+    for (const entry of entries) {
       state.#log.add(entry)
-      state.absentees.read(entry)
+      state.absentees.applyEntry(entry)
     }
 
-    return state.reconnectingCount === header.reconnecting ? state : undefined
+    const isComplete = state.reconnectingCount === header.reconnecting
+    return isComplete ? state : undefined
   }
 
   /** The position of the newest entry. */
@@ -91,7 +97,8 @@ export class RoomState {
 
   /** Until this time, hibernation would lose something that is still needed. 0 if it would not. */
   get awakeUntilMs(): number {
-    return this.#reconnecting.size > 0 && this.#shares.isAtRisk ? this.#lastGraceEndMs : 0
+    const mustStayAwake = this.#reconnecting.size > 0 && this.#shares.isAtRisk
+    return mustStayAwake ? this.#lastGraceEndMs : 0
   }
 
   /** True if the member was not visible when the state was restored, and had a newer header. */
@@ -111,13 +118,13 @@ export class RoomState {
     return this.#lastConnectedAtMs
   }
 
-  connected(member: Member): void {
+  addConnected(member: Member): void {
     member.header = this.#header()
     this.#shares.addHolder(member)
     this.#hasChanged = true
   }
 
-  disconnected(member: Member): void {
+  removeConnected(member: Member): void {
     this.#shares.removeHolder(member)
     this.#hasChanged = true
   }
@@ -126,29 +133,29 @@ export class RoomState {
     return this.#reconnecting.values()
   }
 
-  reconnectingAs(connection: Endpoint): ReconnectingMember | undefined {
-    return this.#reconnecting.get(keyOf(connection))
+  findReconnecting(endpoint: Endpoint): ReconnectingMember | undefined {
+    return this.#reconnecting.get(endpointKey(endpoint))
   }
 
   isSlotReserved(slot: number): boolean {
     return this.#reservedSlots.has(slot)
   }
 
-  remember(record: ReconnectingMember): void {
+  addReconnecting(record: ReconnectingMember): void {
     this.#reserve(record)
     this.#shares.add(record)
     this.#hasChanged = true
   }
 
-  forget(record: ReconnectingMember): void {
-    this.#reconnecting.delete(keyOf(record.member))
+  removeReconnecting(record: ReconnectingMember): void {
+    this.#reconnecting.delete(endpointKey(record.member))
     this.#reservedSlots.delete(slotOf(record.member.address))
     this.#shares.delete(record)
     this.#hasChanged = true
   }
 
   #reserve(record: ReconnectingMember): void {
-    this.#reconnecting.set(keyOf(record.member), record)
+    this.#reconnecting.set(endpointKey(record.member), record)
     this.#reservedSlots.add(slotOf(record.member.address))
     this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)
   }
@@ -178,7 +185,7 @@ export class RoomState {
     this.#log.expire(nowMs)
     this.#shares.add(entry, from)
     this.#log.add(entry)
-    this.absentees.read(entry)
+    this.absentees.applyEntry(entry)
     this.#hasChanged = true
   }
 
@@ -210,7 +217,8 @@ export class RoomState {
       holder.header = header
       changed.add(holder)
 
-      if (++copies === HEADER_COPIES) {
+      copies++
+      if (copies === HEADER_COPIES) {
         break
       }
     }
@@ -233,6 +241,6 @@ function byNewestRevision(one: RoomHeader, other: RoomHeader): number {
   return other.revision - one.revision
 }
 
-function keyOf({ peer, session }: Endpoint): string {
+function endpointKey({ peer, session }: Endpoint): string {
   return toBase64url(peer) + toBase64url(session)
 }

@@ -10,7 +10,7 @@ import * as t from '../../base/codec.ts'
 import { ROSTER_MEMBER, type RosterMember } from '../../wire/frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
 import type { Member } from './member.ts'
-import { ROOM_ITSELF, type StoredEntry, sizeOf } from './room-log.ts'
+import { ROOM_ITSELF, type StoredEntry, entryBytes } from './room-log.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
 export interface ReconnectingMember {
@@ -26,7 +26,7 @@ export interface ReconnectingMember {
   readonly access: Uint8Array
 }
 
-export type RoomRecord = StoredEntry | ReconnectingMember
+export type SharedRecord = StoredEntry | ReconnectingMember
 
 const RECORD = t.union({
   entry: {
@@ -57,14 +57,14 @@ const RECONNECTING_FIXED_BYTES = 88
 interface Share {
   readonly holder: Member
   /** Oldest first. */
-  readonly records: Set<RoomRecord>
+  readonly records: Set<SharedRecord>
   bytes: number
 }
 
 export class Shares {
   readonly #shares = new Map<Member, Share>()
-  readonly #shareOf = new Map<RoomRecord, Share>()
-  readonly #unsaved = new Set<RoomRecord>()
+  readonly #shareByRecord = new Map<SharedRecord, Share>()
+  readonly #unsaved = new Set<SharedRecord>()
   readonly #changed = new Set<Share>()
 
   /** The connected members. */
@@ -83,12 +83,12 @@ export class Shares {
     }
 
     // A room without sockets may be forgotten like one that restarts, unless frames would be lost.
-    return [...this.#unsaved].some(isFrame)
+    return [...this.#unsaved].some(isAppendedFrame)
   }
 
   /** Reads a member's share after hibernation, and returns its records. */
-  restore(holder: Member): readonly RoomRecord[] {
-    const share = this.#open(holder)
+  restore(holder: Member): readonly SharedRecord[] {
+    const share = this.#createShare(holder)
     const records = t.decode(RECORDS, holder.share)
     for (const record of records) {
       this.#put(record, share)
@@ -98,12 +98,14 @@ export class Shares {
     return records
   }
 
-  /** Gives a new member a share, and fills it with the newest unsaved records. */
+  /** Gives a new member a share, and fills it with unsaved records, reconnecting members first. */
   addHolder(holder: Member): void {
-    const share = this.#open(holder)
+    const share = this.#createShare(holder)
     const newestFirst = [...this.#unsaved].reverse()
     const reconnecting = newestFirst.filter(({ kind }) => kind === 'reconnecting')
-    for (const record of new Set([...reconnecting, ...newestFirst])) {
+    const entries = newestFirst.filter(({ kind }) => kind === 'entry')
+
+    for (const record of [...reconnecting, ...entries]) {
       if (fits(record, share)) {
         this.#put(record, share)
       }
@@ -120,14 +122,15 @@ export class Shares {
     this.#changed.delete(share)
 
     for (const record of share.records) {
-      this.#shareOf.delete(record)
+      this.#shareByRecord.delete(record)
       this.add(record)
     }
   }
 
   /** Saves a record, preferably with a member whose attachment is being written anyway. */
-  add(record: RoomRecord, preferred?: Member): void {
-    const share = this.#shareFor(record, preferred && this.#shares.get(preferred))
+  add(record: SharedRecord, preferred?: Member): void {
+    const preferredShare = preferred && this.#shares.get(preferred)
+    const share = this.#findShare(record, preferredShare)
     if (share === undefined) {
       this.#unsaved.add(record)
     } else {
@@ -135,17 +138,17 @@ export class Shares {
     }
   }
 
-  delete(record: RoomRecord): void {
+  delete(record: SharedRecord): void {
     this.#unsaved.delete(record)
 
-    const share = this.#shareOf.get(record)
+    const share = this.#shareByRecord.get(record)
     if (share === undefined) {
       return
     }
 
-    this.#shareOf.delete(record)
+    this.#shareByRecord.delete(record)
     share.records.delete(record)
-    share.bytes -= bytesOf(record)
+    share.bytes -= recordBytes(record)
     this.#changed.add(share)
   }
 
@@ -161,22 +164,22 @@ export class Shares {
     return changed.map(({ holder }) => holder)
   }
 
-  #open(holder: Member): Share {
-    const share = { holder, records: new Set<RoomRecord>(), bytes: 0 }
+  #createShare(holder: Member): Share {
+    const share = { holder, records: new Set<SharedRecord>(), bytes: 0 }
     this.#shares.set(holder, share)
     return share
   }
 
-  #put(record: RoomRecord, share: Share): void {
+  #put(record: SharedRecord, share: Share): void {
     this.#unsaved.delete(record)
-    this.#shareOf.set(record, share)
+    this.#shareByRecord.set(record, share)
     share.records.add(record)
-    share.bytes += bytesOf(record)
+    share.bytes += recordBytes(record)
     this.#changed.add(share)
   }
 
-  #shareFor(record: RoomRecord, preferred: Share | undefined): Share | undefined {
-    if (bytesOf(record) > SHARE_BYTES_MAX) {
+  #findShare(record: SharedRecord, preferred: Share | undefined): Share | undefined {
+    if (recordBytes(record) > SHARE_BYTES_MAX) {
       return undefined
     }
 
@@ -190,13 +193,18 @@ export class Shares {
       }
     }
 
+    // All shares are full, so another record has to give way.
     const [first] = this.#shares.values()
     const share = preferred ?? first
-    return share !== undefined && this.#makeRoom(record, share) ? share : undefined
+    if (share === undefined || !this.#makeRoom(record, share)) {
+      return undefined
+    }
+
+    return share
   }
 
   /** Displaces entries from a full share. Returns false if the record still does not fit. */
-  #makeRoom(record: RoomRecord, share: Share): boolean {
+  #makeRoom(record: SharedRecord, share: Share): boolean {
     while (!fits(record, share)) {
       const displaced = oldestOfHeaviestOwner([...share.records, record])
       if (displaced === undefined || displaced === record) {
@@ -211,34 +219,35 @@ export class Shares {
   }
 }
 
-function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | undefined {
+function oldestOfHeaviestOwner(records: readonly SharedRecord[]): StoredEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
   const bytesByOwner = new Map<string, number>()
 
   for (const entry of entries) {
-    bytesByOwner.set(entry.owner, (bytesByOwner.get(entry.owner) ?? 0) + sizeOf(entry))
+    bytesByOwner.set(entry.owner, (bytesByOwner.get(entry.owner) ?? 0) + entryBytes(entry))
   }
 
   const mostBytes = Math.max(...bytesByOwner.values())
-  const ofHeaviest = entries.filter(({ owner }) => bytesByOwner.get(owner) === mostBytes)
-  return ofHeaviest.sort((one, other) => one.position - other.position)[0]
+  const candidates = entries.filter(({ owner }) => bytesByOwner.get(owner) === mostBytes)
+  const [oldest] = candidates.sort((one, other) => one.position - other.position)
+  return oldest
 }
 
-function isFrame(record: RoomRecord): boolean {
+function isAppendedFrame(record: SharedRecord): boolean {
   return record.kind === 'entry' && record.sender !== ROOM_ITSELF
 }
 
-function fits(record: RoomRecord, share: Share): boolean {
-  return share.bytes + bytesOf(record) <= SHARE_BYTES_MAX
+function fits(record: SharedRecord, share: Share): boolean {
+  return share.bytes + recordBytes(record) <= SHARE_BYTES_MAX
 }
 
 /** An upper bound for the record's encoded size. */
-function bytesOf(record: RoomRecord): number {
+function recordBytes(record: SharedRecord): number {
   if (record.kind === 'entry') {
-    return sizeOf(record)
+    return entryBytes(record)
   }
 
-  const { credentials, metadata } = record.member
-  const parts = [credentials, metadata, record.access, record.source]
-  return parts.reduce((sum, { length }) => sum + length, RECONNECTING_FIXED_BYTES)
+  const { member, access, source } = record
+  const memberBytes = member.credentials.length + member.metadata.length
+  return RECONNECTING_FIXED_BYTES + memberBytes + access.length + source.length
 }

@@ -58,9 +58,17 @@ class Room {
   }
 }
 
+function enqueue(outgoing: SendQueue, frame: Uint8Array, { urgent }: { urgent: boolean }): void {
+  if (urgent) {
+    outgoing.pushUrgent(frame)
+  } else {
+    outgoing.push(frame)
+  }
+}
+
 function allowed(): SendQueue {
   const outgoing = new SendQueue()
-  outgoing.allow(tokens, bytes)
+  outgoing.setRates(tokens, bytes)
   return outgoing
 }
 
@@ -126,7 +134,7 @@ describe('the room’s rate limit', () => {
           for (const { frame, times, afterMs } of pushes) {
             const urgent = frame[0] === FRAME.metadata || frame[0] === FRAME.drained
             for (let i = 0; i < times; i++) {
-              outgoing.push(frame, urgent)
+              enqueue(outgoing, frame, { urgent })
             }
 
             leave(nowMs + afterMs)
@@ -184,7 +192,7 @@ describe('an urgent frame', () => {
       outgoing.push(relay(10))
     }
 
-    outgoing.push(DRAINED, true)
+    outgoing.pushUrgent(DRAINED)
     expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.drained)
   })
 
@@ -196,7 +204,7 @@ describe('an urgent frame', () => {
 
     drain(outgoing, 1_000, START_MS, START_MS + 100)
     const signal = encode({ kind: 'signal', address: 1, payload: new Uint8Array(10) })
-    outgoing.push(signal, true)
+    outgoing.pushUrgent(signal)
     const [next] = drain(outgoing, 1_000, outgoing.wakeAtMs() ?? 0, START_MS + 60_000)
     expect(typesIn(next?.messages ?? [])[0]).toBe(FRAME.signal)
     expect(next?.atMs).toBeLessThan(START_MS + 400)
@@ -205,7 +213,7 @@ describe('an urgent frame', () => {
   it('that carries metadata is sent only once, however often it was queued', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) {
-      outgoing.push(METADATA, true)
+      outgoing.push(METADATA)
     }
 
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
@@ -254,9 +262,9 @@ describe('waiting frames', () => {
   it('are dropped when the socket is lost', () => {
     const outgoing = allowed()
     outgoing.push(relay(10))
-    outgoing.push(DRAINED, true)
+    outgoing.pushUrgent(DRAINED)
     outgoing.push(broadcast(10))
-    outgoing.socketGone()
+    outgoing.clear()
     expect(outgoing.take(2, START_MS)).toEqual([])
     expectReleased(outgoing, SEND_QUEUE)
   })
@@ -264,11 +272,11 @@ describe('waiting frames', () => {
   /** Returns the CPU time per frame. */
   function costOfEach(count: number): number {
     const outgoing = new SendQueue()
-    outgoing.allow({ perSecond: 1e6, burst: 1e6 }, { perSecond: 1e9, burst: 1e9 })
+    outgoing.setRates({ perSecond: 1e6, burst: 1e6 }, { perSecond: 1e9, burst: 1e9 })
     const before = process.cpuUsage()
 
     for (let i = 0; i < count; i++) {
-      outgoing.push(relay(20), i % 4 === 0)
+      enqueue(outgoing, relay(20), { urgent: i % 4 === 0 })
     }
 
     drain(outgoing, 2, START_MS, START_MS + 60_000)

@@ -44,7 +44,7 @@ export class FrameCipher {
     const nonce = suite.random(SIZES.nonce)
     const header = t.encode(HEADER, { kind, keyId: key.id, stream, counter, seen, nonce })
 
-    const cipher = await this.#cipherOf(key)
+    const cipher = await this.#cipherFor(key)
     const padded = kind === 'reliable' ? pad(plaintext) : plaintext
     const body = await cipher.seal(nonce, this.#bind(self, header), padded)
 
@@ -65,10 +65,11 @@ export class FrameCipher {
   /** Does not check the signature. Like `seal`, it reads the key's secret before it returns. */
   async decrypt(sender: string, key: FrameKey, frame: Frame): Promise<Uint8Array | undefined> {
     const { header, headerBytes, body } = frame
-    const cipher = await this.#cipherOf(key)
+    const cipher = await this.#cipherFor(key)
     const opened = await cipher.open(header.nonce, this.#bind(sender, headerBytes), body)
 
-    return opened !== undefined && header.kind === 'reliable' ? unpad(opened) : opened
+    const isPadded = header.kind === 'reliable'
+    return isPadded && opened !== undefined ? unpad(opened) : opened
   }
 
   async #sign(header: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
@@ -77,11 +78,12 @@ export class FrameCipher {
     return concat([header, body, signature])
   }
 
+  /** Prefixes data with the room and its sender, which binds a signature or ciphertext to both. */
   #bind(sender: string, ...parts: Uint8Array[]): Uint8Array {
     return concat([this.#options.tag, utf8(sender), ...parts])
   }
 
-  #cipherOf(key: FrameKey): Promise<AeadKey> {
+  #cipherFor(key: FrameKey): Promise<AeadKey> {
     const { suite, passwordKey } = this.#options
     const cipher = this.#ciphers.get(key) ?? suite.aead.key(cipherKey(key, passwordKey))
     this.#ciphers.set(key, cipher)

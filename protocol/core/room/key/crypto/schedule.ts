@@ -9,7 +9,7 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
-import { type Presenter, stayOf } from '../credentials.ts'
+import { type Presenter, membershipBytes } from '../credentials.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
 export const ID_BYTES = 16
@@ -52,13 +52,14 @@ export function roomTag(network: string, room: string): Uint8Array {
   return hash(LABELS.tag, utf8(JSON.stringify([network, room])))
 }
 
+/** Identifies one membership of an endpoint. It changes each time that the endpoint joins. */
 export function memberHash(member: Presenter): string {
-  return toId(hash(LABELS.member, stayOf(member)))
+  return toId(hash(LABELS.member, membershipBytes(member)))
 }
 
 /** Proves that a member knows the password. The password's key is already specific to the room. */
 export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8Array {
-  return mac(passwordKey, LABELS.password, stayOf(member))
+  return mac(passwordKey, LABELS.password, membershipBytes(member))
 }
 
 /**
@@ -66,12 +67,15 @@ export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8
  * nonce, so it cannot have been recorded before the member joined.
  */
 export function linkProof(passwordKey: Uint8Array, from: Presenter, to: Presenter): Uint8Array {
-  return mac(passwordKey, LABELS.link, stayOf(from), stayOf(to))
+  return mac(passwordKey, LABELS.link, membershipBytes(from), membershipBytes(to))
 }
 
 const AUDIENCE_BYTES = 6
 
-/** Tells the edge which members share a password. Others could only guess it by joining. */
+/**
+ * Derives the number by which the edge groups the members that share a password. Only the edge sees
+ * it, so other members could test a guess only by joining.
+ */
 export function audienceOf(passwordKey: Uint8Array): number {
   const bytes = mac(passwordKey, LABELS.audience).subarray(0, AUDIENCE_BYTES)
   return bytes.reduce((number, byte) => 256 * number + byte, 0)

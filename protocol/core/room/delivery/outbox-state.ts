@@ -1,0 +1,187 @@
+// What a room's outbox (outbox.ts) remembers about its messages and their recipients, and the part
+// of that which it hands over to its successor when we leave the room and join it again.
+
+import { PRIORITIES } from '../../base/priority-queue.ts'
+import { NO_BYTES } from '../../base/units.ts'
+
+export interface SendRequest {
+  /** Identifies the call. Tokens count up from 1. */
+  readonly token: number
+  /** The index of the message's priority in `PRIORITIES`. */
+  readonly stream: number
+  readonly data: Uint8Array
+}
+
+// ---- members ------------------------------------------------------------------------------------
+
+/** A message in the queue of one member's link. The host passes it back with its outcome. */
+export interface LinkMessage {
+  readonly member: string
+  readonly token: number
+  readonly stream: number
+  readonly isRoomWide: boolean
+  /** The number of the last room-wide message sent before this message. */
+  readonly after: number
+  /** A sequence number across all link messages of this outbox. */
+  readonly serial: number
+  readonly bytes: number
+}
+
+/** The state of one member for one priority. */
+interface MemberStream {
+  /** The number of the first room-wide message that is meant for the member. */
+  readonly first: number
+  /** The link messages that have no outcome yet, oldest first. */
+  readonly pending: Set<LinkMessage>
+  /** The serial number of the last message that was addressed only to this member. */
+  lastAddressed: number
+  /** No link message up to this serial number can still arrive. */
+  answeredThrough: number
+  /** The number of the last room-wide message of which the member was sent a copy. */
+  lastCopied: number
+}
+
+export interface OutboxMember {
+  readonly id: string
+  /** Differs each time that the member's application joins the room. */
+  readonly stay: string
+  /** A random number by which our frames name the member, without revealing it to the others. */
+  readonly alias: number
+  readonly streams: readonly MemberStream[]
+  knowsAlias: boolean
+  /** The total size of the link messages that have no outcome yet. */
+  pendingBytes: number
+}
+
+export function memberStream(member: OutboxMember, index: number): MemberStream {
+  return member.streams[index] as MemberStream
+}
+
+// ---- room-wide messages -------------------------------------------------------------------------
+
+/** A room-wide message that some member may still lack. */
+export interface RetainedMessage extends SendRequest {
+  readonly number: number
+  readonly sentAtMs: number
+  /** True if every member was sent a copy. Otherwise they depend on the log. */
+  readonly isCopied: boolean
+  /** True if the log may get only a placeholder. */
+  readonly isBulky: boolean
+  /** The members that were sent a copy and have not answered it. */
+  readonly unanswered: Map<OutboxMember, 'pending' | 'failed'>
+  /** The members that must first get an addressed message, with its serial number. */
+  readonly blockers: ReadonlyMap<OutboxMember, number>
+  /** The `previous` of the frame, which is fixed by the first attempt to append it. */
+  previous?: number
+  /** The id of the current attempt to append it. */
+  append?: number | undefined
+}
+
+/** An attempt to append a message to the log. It lasts from sealing until the edge confirms it. */
+export interface AppendAttempt {
+  readonly message: RetainedMessage
+  readonly bytes: number
+  readonly isPlaceholder: boolean
+  isSealed: boolean
+}
+
+/** Our room-wide messages of one priority. */
+export interface OutgoingStream {
+  /** The number of the last room-wide message. */
+  count: number
+  /** The number of the last message that was given to the log, or that is lost. */
+  lastLogged: number
+  /** The retained messages up to this number must go to the log. */
+  dueThrough: number
+  /** By number, oldest first. */
+  readonly retained: Map<number, RetainedMessage>
+}
+
+/** Returns the `blockers` of a message that is sent now. */
+export function findBlockers(
+  members: readonly OutboxMember[],
+  stream: number,
+): RetainedMessage['blockers'] {
+  const blockers = new Map<OutboxMember, number>()
+
+  for (const member of members) {
+    const { lastAddressed, answeredThrough } = memberStream(member, stream)
+    if (lastAddressed > answeredThrough) {
+      blockers.set(member, lastAddressed)
+    }
+  }
+
+  return blockers
+}
+
+/** Returns the blockers whose addressed message and copy are both still on their way. */
+export function remainingBlockers(message: RetainedMessage): OutboxMember[] {
+  const remaining: OutboxMember[] = []
+
+  for (const [member, serial] of message.blockers) {
+    const { answeredThrough } = memberStream(member, message.stream)
+    if (message.unanswered.get(member) === 'pending' && answeredThrough < serial) {
+      remaining.push(member)
+    }
+  }
+
+  return remaining
+}
+
+/** Returns true if anyone other than the given member may lack the message. */
+export function othersMayLack(message: RetainedMessage | undefined, member: string): boolean {
+  if (message === undefined) {
+    return false
+  }
+
+  return !message.isCopied || [...message.unanswered.keys()].some(({ id }) => id !== member)
+}
+
+export function hasPendingCopy({ unanswered }: RetainedMessage): boolean {
+  return [...unanswered.values()].includes('pending')
+}
+
+export function hasFailedCopy({ unanswered }: RetainedMessage): boolean {
+  return [...unanswered.values()].includes('failed')
+}
+
+// ---- joining again ------------------------------------------------------------------------------
+
+/** The token of a message from before we rejoined, for which no call is waiting. */
+export const HANDED_OVER = 0
+
+/**
+ * The state with which an outbox starts. Members may not notice at once that we left and joined
+ * again, so our numbers continue, and the messages that they lack still go to the log.
+ */
+export interface Handover {
+  readonly streams: readonly OutgoingStream[]
+  /** For each member's `stay`, the first number in each stream that is meant for that member. */
+  readonly firsts: ReadonlyMap<string, readonly number[]>
+}
+
+/** Returns the state for a first join. Its messages are numbered from `count + 1`. */
+export function newHandover(count: number): Handover {
+  return {
+    streams: PRIORITIES.map(() => ({ count, lastLogged: 0, dueThrough: 0, retained: new Map() })),
+    firsts: new Map(),
+  }
+}
+
+/** The next outbox cannot follow our copies, so they count as failed and are due for the log. */
+export function copyForHandover({ count, lastLogged, retained }: OutgoingStream): OutgoingStream {
+  const copies = new Map<number, RetainedMessage>()
+
+  for (const [number, message] of retained) {
+    const unanswered: RetainedMessage['unanswered'] = new Map()
+    for (const member of message.unanswered.keys()) {
+      unanswered.set(member, 'failed')
+    }
+
+    // The log never gets the content of a bulky message, so it need not stay in memory.
+    const data = message.isBulky ? NO_BYTES : message.data
+    copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
+  }
+
+  return { count, lastLogged, dueThrough: count, retained: copies }
+}
