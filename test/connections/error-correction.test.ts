@@ -3,11 +3,11 @@
 
 import { describe, expect, it } from 'vitest'
 import { createRepeater } from '../../protocol/connections/error-correction.ts'
-import { FAIR, seeded, World } from '../core/link/simulation.ts'
+import { GOOD_PATH, seeded, World } from '../core/link/simulation.ts'
 
 function bothPaths(seed = 1): World {
   const world = new World(seeded(seed))
-  world.weather.relay = { ...FAIR, delayMs: 25 }
+  world.conditions.relay = { ...GOOD_PATH, delayMs: 25 }
   world.opens('relay')
   world.opens('webrtc')
   world.after(1_000)
@@ -30,7 +30,7 @@ describe('datagrams on a direct path', () => {
     for (let i = 0; i < count; i++) {
       const isLost = random() < loss
       world.passes = (from, frame) => !isLost || from === world.b || frame.kind !== 'linkDatagram'
-      world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(`${world.nowMs}`) })
+      world.dispatch(world.a, { kind: 'datagram', data: new TextEncoder().encode(`${world.nowMs}`) })
       world.after(16)
     }
 
@@ -69,7 +69,7 @@ describe('datagrams on a direct path', () => {
     world.settings.repeater = createRepeater
     play(world, 0, 300)
     world.breaks('webrtc')
-    world.a.begins(101)
+    world.a.restarts(101)
     world.opens('webrtc')
     world.after(1_000)
     expect(play(world, 0, 300).lost).toBe(0)

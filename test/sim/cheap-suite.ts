@@ -21,30 +21,32 @@ import { toySuite } from './toy-suite.ts'
 export function checksum(parts: readonly Uint8Array[], length: number = SIZES.hash): Uint8Array {
   let a = 1
   let b = 2
-  let at = 0
+  let offset = 0
 
   for (const part of parts) {
-    const words = part.length > 1_000 && new DataView(part.buffer, part.byteOffset)
-    for (let i = 0; i < part.length; i++, at++) {
+    const view = part.length > 1_000 ? new DataView(part.buffer, part.byteOffset) : undefined
+
+    for (let i = 0; i < part.length; i++, offset++) {
       // Skip runs of zeros quickly, because keys and signatures are mostly padding.
-      while (words && i + 8 < part.length && (words.getInt32(i) | words.getInt32(i + 4)) === 0) {
+      while (view !== undefined && i + 8 < part.length && hasEightZeros(view, i)) {
         i += 8
-        at += 8
+        offset += 8
       }
 
       if (part[i] === 0) {
         continue
       }
 
-      const word = (at << 8) | (part[i] as number)
+      const word = (offset << 8) | (part[i] as number)
       a = Math.imul(a ^ (a >>> 15) ^ word, 0x85ebca6b)
       b = Math.imul((b ^ (b >>> 13)) + word, 0xc2b2ae35) + a
     }
   }
 
+  // Stretch the 64 bits of state into the bytes of the result.
   const bytes = new Uint8Array(length)
   for (let i = 0; i < Math.min(length, SIZES.hash); i++) {
-    a = Math.imul(a ^ (a >>> 15), 0x85ebca6b) + at
+    a = Math.imul(a ^ (a >>> 15), 0x85ebca6b) + offset
     b = Math.imul(b ^ (b >>> 13), 0xc2b2ae35) + a
     bytes[i] = b >>> 24
   }
@@ -52,8 +54,14 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
   return bytes
 }
 
-/** A public key is identified by its first 32 bytes. */
-const nameOf = (publicKey: Uint8Array) => publicKey.slice(0, SIZES.hash)
+function hasEightZeros(view: DataView, offset: number): boolean {
+  return (view.getInt32(offset) | view.getInt32(offset + 4)) === 0
+}
+
+/** Keys, ciphertexts and signatures consist of a checksum followed by zeros. */
+function withoutPadding(bytes: Uint8Array): Uint8Array {
+  return bytes.slice(0, SIZES.hash)
+}
 
 export function aeadKey(key: Uint8Array): AeadKey {
   return {
@@ -93,12 +101,12 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
         const publicKey = checksum([seed], sizes.kemPublicKey)
         return {
           publicKey,
-          decapsulate: async (ciphertext) => checksum([nameOf(publicKey), nameOf(ciphertext)]),
+          decapsulate: async (ciphertext) => checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]),
         }
       },
       async encapsulate(publicKey) {
         const ciphertext = checksum([random(8)], sizes.kemCiphertext)
-        return { ciphertext, sharedSecret: checksum([nameOf(publicKey), nameOf(ciphertext)]) }
+        return { ciphertext, sharedSecret: checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]) }
       },
     },
     signatures: identitySignatures(hash, cheapMlDsa(sizes), cheapEd25519),
@@ -113,12 +121,12 @@ function cheapMlDsa(sizes: KeySizes): MlDsa {
       return {
         publicKey,
         sign: async (context, message) =>
-          checksum([nameOf(publicKey), context, message], sizes.signature),
+          checksum([withoutPadding(publicKey), context, message], sizes.signature),
       }
     },
     verify: async (publicKey, context, message, signature) =>
       signature.length === sizes.signature &&
-      equalBytes(checksum([nameOf(publicKey), context, message]), nameOf(signature)),
+      equalBytes(checksum([withoutPadding(publicKey), context, message]), withoutPadding(signature)),
   }
 }
 

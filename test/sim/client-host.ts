@@ -16,7 +16,7 @@ import { PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
 import { decode, type Lane } from '../../protocol/core/wire/frames.ts'
 import type { EdgeNode } from './edge-node.ts'
 import type { EncryptedLink } from './encrypted-link.ts'
-import { type ClientKeys, keyedLink } from './keyring.ts'
+import { type ClientKeys, createEncryptedLink } from './keyring.ts'
 import { LinkHost, type LinkListener } from './link-host.ts'
 import { MachineHost } from './machine-host.ts'
 import type { Connection, ConnectionEnd } from './network.ts'
@@ -57,11 +57,11 @@ export class Client {
   readonly #listener: ClientListener
   /** The client's keys. If they are undefined, its links are not encrypted. */
   readonly #keys: ClientKeys | undefined
-  readonly #lingering = new Map<string, ScheduledEvent>()
+  readonly #cleanups = new Map<string, ScheduledEvent>()
   #socket: { readonly id: number; readonly end: ConnectionEnd } | undefined
-  #turnEnds = false
+  #isEndOfTurnScheduled = false
   #lastEpoch = 0
-  #gone = false
+  #isGone = false
 
   /**
    * `generation` counts the peer's sessions. Reloading a page keeps the peer id but starts a new
@@ -114,7 +114,7 @@ export class Client {
 
   /** Simulates a crash, or a computer that never wakes up. No other node is notified. */
   vanishes(): void {
-    this.#gone = true
+    this.#isGone = true
     this.connection?.goesSilent()
     this.#host.stop()
 
@@ -126,7 +126,7 @@ export class Client {
       end()
     }
 
-    for (const scheduled of this.#lingering.values()) {
+    for (const scheduled of this.#cleanups.values()) {
       scheduled.cancel()
     }
   }
@@ -155,21 +155,22 @@ export class Client {
   }
 
   get isHere(): boolean {
-    return !this.#gone && this.machine.state === 'joined'
+    return !this.#isGone && this.machine.state === 'joined'
   }
 
   #dispatch(input: RoomClientInput): void {
     this.#host.dispatch(input)
 
-    const collects =
+    // Frames are sent at the end of the turn, which stands in for the end of a microtask.
+    const queuesFrame =
       input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
-    if (!collects || this.#turnEnds) {
+    if (!queuesFrame || this.#isEndOfTurnScheduled) {
       return
     }
 
-    this.#turnEnds = true
+    this.#isEndOfTurnScheduled = true
     this.#world.after(0, () => {
-      this.#turnEnds = false
+      this.#isEndOfTurnScheduled = false
       this.#host.dispatch({ kind: 'endOfTurn' })
     })
   }
@@ -247,7 +248,7 @@ export class Client {
     this.#socket = { id: socket, end }
     end.events = {
       message: (data) => {
-        if (this.#gone || this.#socket?.id !== socket) {
+        if (this.#isGone || this.#socket?.id !== socket) {
           return
         }
 
@@ -262,7 +263,7 @@ export class Client {
         this.#dispatch({ kind: 'socketMessage', socket, bytes: data })
       },
       closed: (code) => {
-        if (!this.#gone) {
+        if (!this.#isGone) {
           this.#dispatch({ kind: 'socketClosed', socket, code })
         }
       },
@@ -278,9 +279,9 @@ export class Client {
     }
 
     this.present.add(id)
-    this.#lingering.get(id)?.cancel()
+    this.#cleanups.get(id)?.cancel()
 
-    const link = this.links.get(id) ?? this.#newLink(member)
+    const link = this.links.get(id) ?? this.#createLink(member)
     link.reachChanged()
   }
 
@@ -294,35 +295,36 @@ export class Client {
     this.#listener.departed(this, id)
     const link = this.links.get(id)
     link?.reachChanged()
-    this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
+    this.#scheduleCleanup(id, DEPARTED_GRACE_MS, () => this.#abandonLink(id, link))
   }
 
-  #abandons(id: string, link: AnyLink | undefined): void {
+  #abandonLink(id: string, link: AnyLink | undefined): void {
     // This host holds every link, so one with a direct connection outlives the room.
     if (link?.machine.path === 'webrtc') {
-      return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
+      return this.#scheduleCleanup(id, DEPARTED_GRACE_MS, () => this.#abandonLink(id, link))
     }
 
     link?.dispatch({ kind: 'abandon' })
 
     // Unlike a real client, it remembers no read positions, and waits until nothing can be resent.
-    this.#lingers(id, LINK_TTL_MS + 60_000, () => {
+    this.#scheduleCleanup(id, LINK_TTL_MS + 60_000, () => {
       link?.stop()
       this.links.delete(id)
     })
   }
 
-  #lingers(id: string, ms: number, then: () => void): void {
-    this.#lingering.get(id)?.cancel()
-    this.#lingering.set(id, this.#world.after(ms, then))
+  /** Replaces the pending step in the cleanup of a departed member's link. */
+  #scheduleCleanup(id: string, ms: number, step: () => void): void {
+    this.#cleanups.get(id)?.cancel()
+    this.#cleanups.set(id, this.#world.after(ms, step))
   }
 
-  #newLink(member: KnownMember): AnyLink {
+  #createLink(member: KnownMember): AnyLink {
     const { connectionId: id } = member
     const listener: LinkListener = {
       delivered: (lane, data) => this.#listener.delivered(this, id, lane, data),
       settled: (token, outcome) => this.#listener.settled(this, token, outcome),
-      relay: (payload) => this.#dispatch({ kind: 'relay', to: id, payload: withFront(payload) }),
+      relay: (payload) => this.#dispatch({ kind: 'relay', to: id, payload: withHeaderSpace(payload) }),
       canRelay: () => this.machine.canReach(id),
       newEpoch: () => {
         // The epoch is the time in seconds. A second link within the same second gets the next
@@ -333,14 +335,10 @@ export class Client {
     }
 
     const name = `${this.name}→${id.slice(-8)}`
-    const link =
-      this.#keys === undefined
-        ? new LinkHost(this.#world, name, listener)
-        : keyedLink(
-            this,
-            { world: this.#world, name, member, room: this.#room, keys: this.#keys },
-            listener,
-          )
+    const keys = this.#keys
+    const link = keys
+      ? createEncryptedLink(this, { world: this.#world, name, member, room: this.#room, keys }, listener)
+      : new LinkHost(this.#world, name, listener)
 
     this.links.set(id, link)
     return link
@@ -351,6 +349,6 @@ export class Client {
  * Returns the payload in a buffer with free space before it, where the machine writes the frame
  * header.
  */
-function withFront(payload: Uint8Array): Uint8Array {
+function withHeaderSpace(payload: Uint8Array): Uint8Array {
   return concat([new Uint8Array(PAYLOAD_AT), payload]).subarray(PAYLOAD_AT)
 }

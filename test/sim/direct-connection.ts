@@ -9,57 +9,57 @@ import type { Network } from './network.ts'
 export class DirectConnection {
   readonly #network: Network
   readonly #ends: readonly [LinkHost, LinkHost]
-  #passes = true
-  #over = false
+  #isDelivering = true
+  #isClosed = false
 
   private constructor(network: Network, a: Client, b: Client, ends: readonly [LinkHost, LinkHost]) {
     this.#network = network
     this.#ends = ends
 
-    const [atA, atB] = ends
+    const [linkOfA, linkOfB] = ends
     for (const client of [a, b]) {
       client.whenGone.push(() => this.closes())
     }
 
-    atA.directUp((frame) => this.#carries(a.name, b.name, atB, frame))
-    atB.directUp((frame) => this.#carries(b.name, a.name, atA, frame))
+    linkOfA.directUp((frame) => this.#transmit(a.name, b.name, linkOfB, frame))
+    linkOfB.directUp((frame) => this.#transmit(b.name, a.name, linkOfA, frame))
   }
 
   /** Returns undefined if either client does not know the other. */
   static between(network: Network, a: Client, b: Client): DirectConnection | undefined {
-    const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
-    if (!(atA instanceof LinkHost) || !(atB instanceof LinkHost)) {
+    const [linkOfA, linkOfB] = [a.links.get(b.id), b.links.get(a.id)]
+    if (!(linkOfA instanceof LinkHost) || !(linkOfB instanceof LinkHost)) {
       return undefined
     }
 
-    return new DirectConnection(network, a, b, [atA, atB])
+    return new DirectConnection(network, a, b, [linkOfA, linkOfB])
   }
 
   /** Stops delivering data, while both ends still believe that the connection is open. */
   goesSilent(): void {
-    this.#passes = false
+    this.#isDelivering = false
   }
 
   resumes(): void {
-    this.#passes = true
+    this.#isDelivering = true
   }
 
   closes(): void {
-    if (this.#over) {
+    if (this.#isClosed) {
       return
     }
 
-    this.#over = true
+    this.#isClosed = true
 
     for (const end of this.#ends) {
       end.directDown()
     }
   }
 
-  #carries(from: string, to: string, receiver: LinkHost, frame: Uint8Array): void {
+  #transmit(from: string, to: string, receiver: LinkHost, frame: Uint8Array): void {
     const bytes = frame.slice()
     this.#network.packet(from, to, () => {
-      if (this.#passes && !this.#over) {
+      if (this.#isDelivering && !this.#isClosed) {
         receiver.receive('webrtc', bytes.slice())
       }
     })

@@ -8,12 +8,15 @@ import { RoomHost, type RoomSocketPort } from './room-host.ts'
 
 export const EDGE = 'edge'
 
+/** One-way trips until an upgrade request arrives: two each for TCP and TLS, and the request. */
+const UPGRADE_TRIPS = 5
+
 export class EdgeNode {
   readonly network: Network
   readonly #config: RoomConfig
   readonly #rooms = new Map<string, RoomHost>()
   readonly #connections = new Map<RoomSocketPort, Connection>()
-  #up = true
+  #isUp = true
 
   constructor(network: Network, config: Partial<RoomConfig> = {}) {
     this.network = network
@@ -21,9 +24,9 @@ export class EdgeNode {
   }
 
   room(name: string): RoomHost {
-    const known = this.#rooms.get(name) ?? new RoomHost(this.#config)
-    this.#rooms.set(name, known)
-    return known
+    const room = this.#rooms.get(name) ?? new RoomHost(this.#config)
+    this.#rooms.set(name, room)
+    return room
   }
 
   /**
@@ -37,14 +40,15 @@ export class EdgeNode {
   ): { connection: Connection; end: ConnectionEnd } {
     const { world } = this.network
     const connection = new Connection(this.network, from, EDGE)
-    const arrivesMs = 5 * this.network.delayMs(from, EDGE)
-    world.after(arrivesMs, () => {
+    const delayMs = UPGRADE_TRIPS * this.network.delayMs(from, EDGE)
+
+    world.after(delayMs, () => {
       // The client died before the connection was open.
       if (connection.silent) {
         return
       }
 
-      if (this.#up && this.network.reaches(from, EDGE)) {
+      if (this.#isUp && this.network.reaches(from, EDGE)) {
         this.#accept(connection, room, join)
       } else {
         connection.breaks()
@@ -66,7 +70,7 @@ export class EdgeNode {
    * rooms are empty.
    */
   restarts(downMs: number): void {
-    this.#up = false
+    this.#isUp = false
 
     for (const room of this.#rooms.values()) {
       for (const socket of room.crash()) {
@@ -76,7 +80,7 @@ export class EdgeNode {
     }
 
     this.network.world.after(downMs, () => {
-      this.#up = true
+      this.#isUp = true
     })
   }
 
@@ -89,6 +93,7 @@ export class EdgeNode {
       close: (code, reason) => end.close(code, reason),
     }
     this.#connections.set(socket, connection)
+
     end.events = {
       message: (data) => {
         if (data === KEEP_ALIVE_PING) {

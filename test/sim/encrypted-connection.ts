@@ -16,7 +16,7 @@ interface End extends DirectEnd {
   readonly arrivesAtMs: Map<ChannelName, number>
 }
 
-interface Linked {
+interface NamedLink {
   readonly name: string
   readonly link: EncryptedLink
 }
@@ -24,7 +24,7 @@ interface Linked {
 export class EncryptedConnection {
   readonly #network: Network
   readonly #ends: readonly [End, End]
-  #silent = false
+  #isSilent = false
   #buffered: (() => void)[] = []
   over = false
 
@@ -32,17 +32,24 @@ export class EncryptedConnection {
    * If `swapped` is true, a man in the middle has replaced the certificates, so neither end sees
    * the other's real certificate.
    */
-  private constructor(network: Network, a: Linked, b: Linked, swapped: boolean) {
+  private constructor(network: Network, a: NamedLink, b: NamedLink, swapped: boolean) {
     this.#network = network
     const random = network.world.random(`line ${network.world.ran}`)
-    const [ofA, ofB, foreign] = [random.bytes(32), random.bytes(32), random.bytes(32)]
+    const certificateA = random.bytes(32)
+    const certificateB = random.bytes(32)
+    const forged = random.bytes(32)
+
     this.#ends = [
-      this.#end(a.name, a.link, ofA, swapped ? foreign : ofB),
-      this.#end(b.name, b.link, ofB, swapped ? foreign : ofA),
+      this.#createEnd(a.name, a.link, certificateA, swapped ? forged : certificateB),
+      this.#createEnd(b.name, b.link, certificateB, swapped ? forged : certificateA),
     ]
 
     for (const end of this.#ends) {
-      network.world.after(random.below(200), () => this.over || end.link.directUp(end))
+      network.world.after(random.below(200), () => {
+        if (!this.over) {
+          end.link.directUp(end)
+        }
+      })
     }
   }
 
@@ -55,15 +62,15 @@ export class EncryptedConnection {
     b: Client,
     swapped = false,
   ): EncryptedConnection | undefined {
-    const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
-    if (!(atA instanceof EncryptedLink) || !(atB instanceof EncryptedLink)) {
+    const [linkOfA, linkOfB] = [a.links.get(b.id), b.links.get(a.id)]
+    if (!(linkOfA instanceof EncryptedLink) || !(linkOfB instanceof EncryptedLink)) {
       return undefined
     }
 
     const connection = EncryptedConnection.of(
       network,
-      { name: a.name, link: atA },
-      { name: b.name, link: atB },
+      { name: a.name, link: linkOfA },
+      { name: b.name, link: linkOfB },
       swapped,
     )
 
@@ -76,23 +83,25 @@ export class EncryptedConnection {
 
   static of(
     network: Network,
-    a: Linked,
-    b: Linked,
+    a: NamedLink,
+    b: NamedLink,
     swapped: boolean,
   ): EncryptedConnection | undefined {
-    return a.link.hasDirect || b.link.hasDirect
-      ? undefined
-      : new EncryptedConnection(network, a, b, swapped)
+    if (a.link.hasDirect || b.link.hasDirect) {
+      return undefined
+    }
+
+    return new EncryptedConnection(network, a, b, swapped)
   }
 
   /** Stops delivering data, while both ends still believe that the connection is open. */
   goesSilent(): void {
-    this.#silent = true
+    this.#isSilent = true
   }
 
   /** Delivers the messages that were sent on ordered channels during the silence. */
   resumes(): void {
-    this.#silent = false
+    this.#isSilent = false
     const buffered = this.#buffered
     this.#buffered = []
 
@@ -115,7 +124,7 @@ export class EncryptedConnection {
     }
   }
 
-  #end(name: string, link: EncryptedLink, ours: Uint8Array, theirs: Uint8Array): End {
+  #createEnd(name: string, link: EncryptedLink, ours: Uint8Array, theirs: Uint8Array): End {
     const end: End = {
       name,
       link,
@@ -143,7 +152,11 @@ export class EncryptedConnection {
     }
 
     if (channel === 'gossip') {
-      return network.packet(from.name, to.name, () => this.#silent || arrives())
+      return network.packet(from.name, to.name, () => {
+        if (!this.#isSilent) {
+          arrives()
+        }
+      })
     }
 
     let delayMs = network.delayMs(from.name, to.name)
@@ -153,6 +166,13 @@ export class EncryptedConnection {
 
     const atMs = Math.max(from.arrivesAtMs.get(channel) ?? 0, network.world.nowMs + delayMs)
     from.arrivesAtMs.set(channel, atMs)
-    network.world.at(atMs, () => (this.#silent ? this.#buffered.push(arrives) : arrives()))
+
+    network.world.at(atMs, () => {
+      if (this.#isSilent) {
+        this.#buffered.push(arrives)
+      } else {
+        arrives()
+      }
+    })
   }
 }

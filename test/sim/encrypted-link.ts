@@ -13,21 +13,21 @@ import { simulatedTime } from './simulated-time.ts'
 import type { World } from './simulator.ts'
 
 /** The addresses of both peers in a room, as far as the client currently knows. */
-export interface Seen {
+export interface RelayRoute {
   readonly room: string
   readonly ours: MemberAddress
   readonly theirs: MemberAddress
 }
 
-export interface KeyedListener extends Omit<LinkListener, 'relay' | 'canRelay'> {
+export interface EncryptedLinkListener extends Omit<LinkListener, 'relay' | 'canRelay'> {
   relay(payload: Uint8Array, room: string): void
   /** Returns the rooms in which the peer can be reached now. */
-  see(): readonly Seen[]
+  relayRoutes(): readonly RelayRoute[]
   /** Called with errors that would otherwise be lost in a promise. */
   failed(error: unknown): void
 }
 
-export interface KeyedLinkOptions {
+export interface EncryptedLinkOptions {
   readonly world: World
   readonly name: string
   readonly keys: Omit<SecureLinkOptions, 'time'>
@@ -45,13 +45,13 @@ export class EncryptedLink {
   direct = 0
   readonly #world: World
   readonly #name: string
-  readonly #listener: KeyedListener
+  readonly #listener: EncryptedLinkListener
   readonly #host: MachineHost<LinkInput, LinkEffect>
   readonly #relays = new Map<string, { readonly key: string; readonly path: Path }>()
   #direct: DirectEnd | undefined
-  #stopped = false
+  #isStopped = false
 
-  constructor({ world, name, keys }: KeyedLinkOptions, listener: KeyedListener) {
+  constructor({ world, name, keys }: EncryptedLinkOptions, listener: EncryptedLinkListener) {
     this.#world = world
     this.#name = name
     this.#listener = listener
@@ -83,16 +83,17 @@ export class EncryptedLink {
     }
   }
 
+  /** Replaces the relay path of each room in which either peer's address has changed. */
   reachChanged(): void {
-    if (this.#stopped) {
+    if (this.#isStopped) {
       return
     }
 
-    const seen = new Map(this.#listener.see().map((each) => [each.room, each]))
-    for (const room of new Set([...seen.keys(), ...this.#relays.keys()])) {
-      const now = seen.get(room)
+    const routes = new Map(this.#listener.relayRoutes().map((route) => [route.room, route]))
+    for (const room of new Set([...routes.keys(), ...this.#relays.keys()])) {
+      const current = routes.get(room)
       const known = this.#relays.get(room)
-      const key = now && `${now.ours.address} ${now.theirs.address}`
+      const key = current && `${current.ours.address} ${current.theirs.address}`
       if (key === known?.key) {
         continue
       }
@@ -103,16 +104,16 @@ export class EncryptedLink {
 
       this.#relays.delete(room)
 
-      if (now === undefined || key === undefined) {
+      if (current === undefined || key === undefined) {
         continue
       }
 
-      const path = this.#relayPath(now)
+      const path = this.#relayPath(current)
       this.#relays.set(room, { key, path })
       this.secure.addPath(path)
     }
 
-    if (seen.size > 0 && !this.machine.idle) {
+    if (routes.size > 0 && !this.machine.idle) {
       this.secure.want()
     }
   }
@@ -122,7 +123,7 @@ export class EncryptedLink {
   }
 
   directUp(end: DirectEnd): void {
-    if (this.#stopped) {
+    if (this.#isStopped) {
       return
     }
 
@@ -148,8 +149,9 @@ export class EncryptedLink {
 
   /** `room` may be omitted if there is only one room. */
   receive(_path: 'relay', bytes: Uint8Array, room?: string): void {
-    const relay = this.#relays.get(room ?? [...this.#relays.keys()][0] ?? '')
-    if (relay === undefined || this.#stopped) {
+    const [firstRelay] = this.#relays.values()
+    const relay = room === undefined ? firstRelay : this.#relays.get(room)
+    if (relay === undefined || this.#isStopped) {
       return this.#dropped('unknown-peer')
     }
 
@@ -157,12 +159,12 @@ export class EncryptedLink {
   }
 
   stop(): void {
-    this.#stopped = true
+    this.#isStopped = true
     this.#host.stop()
     this.secure.close()
   }
 
-  #relayPath({ room, ours, theirs }: Seen): Path {
+  #relayPath({ room, ours, theirs }: RelayRoute): Path {
     return {
       via: 'relay',
       binding: (role) => ({
@@ -171,7 +173,11 @@ export class EncryptedLink {
         room,
         ...bothEnds(role, ours, theirs),
       }),
-      send: (_, bytes) => this.#stopped || this.#listener.relay(bytes, room),
+      send: (_, bytes) => {
+        if (!this.#isStopped) {
+          this.#listener.relay(bytes, room)
+        }
+      },
       giveUp: () => {},
     }
   }
@@ -181,21 +187,27 @@ export class EncryptedLink {
       case 'transmit':
         this.secure.transmit(effect.path, effect.channel, effect.frame)
         return
+
       case 'deliver':
         this.#listener.delivered(effect.lane, effect.data)
         return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
+
       case 'settled':
         this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
         return this.#listener.settled(effect.token, effect.outcome)
+
       case 'pathChanged':
         if (effect.path === 'webrtc') {
           this.direct++
         }
         return this.#world.trace(this.#name, `path ${effect.path}`)
+
       case 'unanswered':
         return this.secure.unanswered()
+
       case 'drop':
         return this.#dropped(effect.reason)
+
       case 'deliverDatagram':
       case 'directSilent':
       case 'directResponsive':

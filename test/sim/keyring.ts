@@ -5,7 +5,7 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { EncryptedLink, type Seen } from './encrypted-link.ts'
+import { EncryptedLink, type RelayRoute } from './encrypted-link.ts'
 import type { LinkListener } from './link-host.ts'
 import type { World } from './simulator.ts'
 import { toySuite } from './toy-suite.ts'
@@ -17,7 +17,7 @@ export interface ClientKeys {
    * Delivers a relayed message as an unreliable room might: the message can be duplicated, delayed
    * or lost.
    */
-  readonly carried: (arrive: () => void) => void
+  readonly deliverUnreliably: (arrive: () => void) => void
   readonly onLink: (link: EncryptedLink) => void
 }
 
@@ -52,10 +52,8 @@ export class Keyring {
     const identities = new Map<string, Identity>()
 
     for (const name of names) {
-      identities.set(
-        name,
-        await identityFromSeed(suite, world.random(`${name} identity`).bytes(32)),
-      )
+      const seed = world.random(`${name} identity`).bytes(32)
+      identities.set(name, await identityFromSeed(suite, seed))
     }
 
     return new Keyring(world, suite, identities)
@@ -68,7 +66,7 @@ export class Keyring {
     }
 
     const random = this.#world.random(`room of ${name}`)
-    const carried = (arrive: () => void) => {
+    const deliverUnreliably = (arrive: () => void) => {
       const { lossShare, duplicateShare, lateShare } = this.room
       for (let copies = random.chance(duplicateShare) ? 2 : 1; copies > 0; copies--) {
         if (random.chance(lossShare)) {
@@ -83,12 +81,12 @@ export class Keyring {
       }
     }
 
-    return { suite: this.#suite, identity, carried, onLink: (link) => this.links.push(link) }
+    return { suite: this.#suite, identity, deliverUnreliably, onLink: (link) => this.links.push(link) }
   }
 }
 
 /** The part of a client that its links use. */
-interface Client {
+interface LinkOwner {
   /** The connection id. */
   readonly id: string
   readonly session: Uint8Array
@@ -96,7 +94,7 @@ interface Client {
   failed(error: unknown): void
 }
 
-interface Linked {
+interface LinkSetup {
   readonly world: World
   readonly name: string
   readonly member: KnownMember
@@ -104,9 +102,9 @@ interface Linked {
   readonly keys: ClientKeys
 }
 
-export function keyedLink(client: Client, linked: Linked, listener: LinkListener): EncryptedLink {
-  const { world, name, member, room, keys } = linked
-  const { suite, identity, carried } = keys
+export function createEncryptedLink(client: LinkOwner, setup: LinkSetup, listener: LinkListener): EncryptedLink {
+  const { world, name, member, room, keys } = setup
+  const { suite, identity, deliverUnreliably } = keys
   const { connectionId: id, peer } = member
   const link = new EncryptedLink(
     {
@@ -116,8 +114,8 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
     },
     {
       ...listener,
-      relay: (bytes) => carried(() => listener.relay(bytes)),
-      see: () => see(client, room, id) ?? [],
+      relay: (bytes) => deliverUnreliably(() => listener.relay(bytes)),
+      relayRoutes: () => findRoutes(client, room, id),
       failed: (error) => client.failed(error),
     },
   )
@@ -130,11 +128,11 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
  * Returns the addresses of both peers if both are in the room, as
  * client/core/room/room-connection.ts does.
  */
-function see(client: Client, room: string, id: string): readonly Seen[] | undefined {
+function findRoutes(client: LinkOwner, room: string, id: string): readonly RelayRoute[] {
   const { address } = client.machine
   const member = client.machine.roster.of(id)
   if (address === undefined || member === undefined || !client.machine.canReach(id)) {
-    return undefined
+    return []
   }
 
   const ours = { address, session: client.session }

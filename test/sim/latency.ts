@@ -34,7 +34,7 @@ const REGIONS = [
 
 export function seededLatency(random: Random): Latency {
   const positions = new Map<string, Position>()
-  const positionOf = (name: string) => {
+  const locate = (name: string) => {
     const known = positions.get(name)
     if (known !== undefined) {
       return known
@@ -46,7 +46,7 @@ export function seededLatency(random: Random): Latency {
     return position
   }
 
-  return (from, to) => oneWayMs(positionOf(from), positionOf(to))
+  return (from, to) => oneWayMs(locate(from), locate(to))
 }
 
 /**
@@ -54,18 +54,19 @@ export function seededLatency(random: Random): Latency {
  * that `seededLatency` uses.
  */
 export function seededRegion(random: Random): (name: string) => Region {
-  return (name) => drawn(random.fork(name)).region
+  return (name) => pickRegion(random.fork(name)).region
 }
 
+/** Returns the fraction of all hosts that are in the region. */
 export function peopleIn(region: Region): number {
   return (REGIONS.find((known) => known.region === region)?.weight ?? 0) / 100
 }
 
-function drawn(random: Random): (typeof REGIONS)[number] {
-  let left = random.below(100)
+function pickRegion(random: Random): (typeof REGIONS)[number] {
+  let remaining = random.below(100)
   const region = REGIONS.find(({ weight }) => {
-    left -= weight
-    return left < 0
+    remaining -= weight
+    return remaining < 0
   })
 
   return region ?? REGIONS[0]
@@ -86,7 +87,7 @@ export function oneWayMs(a: Position, b: Position): number {
 }
 
 export function randomPosition(random: Random): Position {
-  const region = drawn(random)
+  const region = pickRegion(random)
   const spread = () => (random.unit() + random.unit() - 1) * 30
   return {
     region: region.region,
@@ -96,7 +97,7 @@ export function randomPosition(random: Random): Position {
   }
 }
 
-const MEASURED = process.env.WAYPOST_PLANETLAB ?? ''
+const MEASUREMENTS_FILE = process.env.WAYPOST_PLANETLAB ?? ''
 
 /**
  * Returns the round trips between all pairs of PlanetLab hosts, or undefined if the file does not
@@ -104,24 +105,23 @@ const MEASURED = process.env.WAYPOST_PLANETLAB ?? ''
  * or only its lower triangle.
  */
 export function measuredRoundTrips(): number[][] | undefined {
-  if (!existsSync(MEASURED)) {
+  if (!existsSync(MEASUREMENTS_FILE)) {
     return undefined
   }
 
-  const rows = readFileSync(MEASURED, 'utf8')
-    .trimEnd()
-    .split('\n')
-    .map((row) =>
-      row
-        .split(/[,\s]+/)
-        .filter(Boolean)
-        .map(Number),
-    )
+  const lines = readFileSync(MEASUREMENTS_FILE, 'utf8').trimEnd().split('\n')
+  const rows = lines.map(parseNumbers)
 
-  const from = (a: number, b: number) => rows[a]?.[b] ?? Number.POSITIVE_INFINITY
-  return rows.map((_, a) =>
-    rows.map((_, b) => (a === b ? 0 : Math.round(Math.min(from(a, b), from(b, a))))),
-  )
+  const oneDirectionMs = (from: number, to: number) => rows[from]?.[to] ?? Number.POSITIVE_INFINITY
+  const roundTripMs = (a: number, b: number) =>
+    a === b ? 0 : Math.round(Math.min(oneDirectionMs(a, b), oneDirectionMs(b, a)))
+
+  return rows.map((_, a) => rows.map((_, b) => roundTripMs(a, b)))
+}
+
+function parseNumbers(line: string): number[] {
+  const fields = line.split(/[,\s]+/)
+  return fields.filter((field) => field !== '').map(Number)
 }
 
 /** Returns undefined if the file with the measurements does not exist. */
@@ -132,15 +132,16 @@ export function measuredLatency(random: Random): Latency | undefined {
   }
 
   const hosts = rows.length
-  const hostOf = new Map<string, number>()
+  const hostByName = new Map<string, number>()
   const host = (name: string) => {
-    const known = hostOf.get(name) ?? random.fork(name).below(hosts)
-    hostOf.set(name, known)
+    const known = hostByName.get(name) ?? random.fork(name).below(hosts)
+    hostByName.set(name, known)
     return known
   }
 
   return (from, to) => {
-    const [a, b] = [host(from), host(to)]
+    const a = host(from)
+    const b = host(to)
     const roundTripMs = a === b ? 1 : (rows[Math.max(a, b)]?.[Math.min(a, b)] ?? 0)
     return Math.max(0.5, roundTripMs / 2)
   }

@@ -23,8 +23,8 @@ export class LinkHost {
   readonly #name: string
   readonly #listener: LinkListener
   readonly #host: MachineHost<LinkInput, LinkEffect>
-  #relayUp = false
-  #direct: ((frame: Uint8Array) => void) | undefined
+  #isRelayUp = false
+  #sendDirect: ((frame: Uint8Array) => void) | undefined
 
   constructor(world: World, name: string, listener: LinkListener) {
     this.#world = world
@@ -43,33 +43,33 @@ export class LinkHost {
    * lost.
    */
   reachChanged(): void {
-    const up = this.#listener.canRelay()
-    if (!this.#relayUp && !up) {
+    const canRelay = this.#listener.canRelay()
+    if (!this.#isRelayUp && !canRelay) {
       return
     }
 
-    if (this.#relayUp) {
+    if (this.#isRelayUp) {
       this.dispatch({ kind: 'pathDown', path: 'relay' })
     }
 
-    this.#relayUp = up
+    this.#isRelayUp = canRelay
 
-    if (up) {
+    if (canRelay) {
       this.dispatch({ kind: 'pathUp', path: 'relay' })
     }
   }
 
   directUp(send: (frame: Uint8Array) => void): void {
-    this.#direct = send
+    this.#sendDirect = send
     this.dispatch({ kind: 'pathUp', path: 'webrtc', health: new PathHealth() })
   }
 
   directDown(): void {
-    if (this.#direct === undefined) {
+    if (this.#sendDirect === undefined) {
       return
     }
 
-    this.#direct = undefined
+    this.#sendDirect = undefined
     this.dispatch({ kind: 'pathDown', path: 'webrtc' })
   }
 
@@ -85,7 +85,7 @@ export class LinkHost {
     switch (effect.kind) {
       case 'transmit':
         if (effect.path === 'webrtc') {
-          this.#direct?.(concat(effect.frame))
+          this.#sendDirect?.(concat(effect.frame))
         } else {
           this.#listener.relay(concat(effect.frame))
         }

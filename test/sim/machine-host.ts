@@ -13,11 +13,11 @@ export class MachineHost<Input, Effect> {
   readonly #machine: Machine<Input | { readonly kind: 'wake' }, Effect>
   readonly #perform: (effect: Effect) => void
   readonly #inputs: (Input | { readonly kind: 'wake' })[] = []
-  #running = false
-  #stopped = false
+  #isRunning = false
+  #isStopped = false
   #alarm: ScheduledEvent | undefined
   #wokeAtMs = 0
-  #wakes = 0
+  #wakesAtSameTime = 0
 
   constructor(
     world: World,
@@ -32,17 +32,17 @@ export class MachineHost<Input, Effect> {
   }
 
   dispatch(input: Input | { readonly kind: 'wake' }): void {
-    if (this.#stopped) {
+    if (this.#isStopped) {
       return
     }
 
     this.#inputs.push(input)
 
-    if (this.#running) {
+    if (this.#isRunning) {
       return
     }
 
-    this.#running = true
+    this.#isRunning = true
 
     for (let next = this.#inputs.shift(); next !== undefined; next = this.#inputs.shift()) {
       for (const effect of this.#machine.receive(next, this.#world.nowMs)) {
@@ -50,20 +50,20 @@ export class MachineHost<Input, Effect> {
       }
     }
 
-    this.#running = false
+    this.#isRunning = false
     this.#rearm()
   }
 
   /** Cancels all alarms, because the client has closed or its computer will never wake up. */
   stop(): void {
-    this.#stopped = true
+    this.#isStopped = true
     this.#alarm?.cancel()
     this.#alarm = undefined
   }
 
   #rearm(): void {
     const atMs = this.#machine.wakeAtMs
-    if (this.#stopped || this.#alarm?.atMs === atMs) {
+    if (this.#isStopped || this.#alarm?.atMs === atMs) {
       return
     }
 
@@ -73,10 +73,10 @@ export class MachineHost<Input, Effect> {
 
   #wake(): void {
     this.#alarm = undefined
-    this.#wakes = this.#wokeAtMs === this.#world.nowMs ? this.#wakes + 1 : 0
+    this.#wakesAtSameTime = this.#wokeAtMs === this.#world.nowMs ? this.#wakesAtSameTime + 1 : 0
     this.#wokeAtMs = this.#world.nowMs
 
-    if (this.#wakes > WAKES_AT_ONCE_MAX) {
+    if (this.#wakesAtSameTime > WAKES_AT_ONCE_MAX) {
       throw new Error(`${this.#name} keeps waking at ${this.#wokeAtMs} without time advancing`)
     }
 

@@ -44,9 +44,14 @@ export class Network {
    * nodes form one more island.
    */
   partition(...islands: readonly (readonly string[])[]): void {
-    this.#islands = new Map(
-      islands.flatMap((names, i) => names.map((name) => [name, i + 1] as const)),
-    )
+    const islandByNode = new Map<string, number>()
+    for (const [index, names] of islands.entries()) {
+      for (const name of names) {
+        islandByNode.set(name, index + 1)
+      }
+    }
+
+    this.#islands = islandByNode
   }
 
   heal(): void {
@@ -92,11 +97,13 @@ export interface ConnectionEvents {
   closed(code: number, reason: string, clean: boolean): void
 }
 
-type Parcel =
+/** A message, or a close frame. */
+type SocketFrame =
   | { readonly data: Uint8Array | string }
   | { readonly code: number; readonly reason: string }
 
-const ABNORMAL = 1006
+/** The WebSocket close code of a connection that has broken. */
+const CLOSE_ABNORMAL = 1006
 
 export class Connection {
   readonly a: ConnectionEnd
@@ -133,10 +140,10 @@ export class ConnectionEnd {
   readonly #network: Network
   readonly #name: string
   readonly #peer: string
-  readonly #inFlight: { readonly atMs: number; readonly parcel: Parcel }[] = []
-  #pumping = false
-  #over = false
-  #silent = false
+  readonly #inFlight: { readonly atMs: number; readonly frame: SocketFrame }[] = []
+  #isDeliveryScheduled = false
+  #isClosed = false
+  #isSilent = false
 
   constructor(network: Network, name: string, peer: string) {
     this.#network = network
@@ -147,36 +154,36 @@ export class ConnectionEnd {
   send(data: Uint8Array | string): void {
     // Copy the data, because a room modifies relayed messages in place and shares one array among a
     // broadcast's recipients.
-    if (!this.#over) {
-      this.#put({ data: typeof data === 'string' ? data : data.slice() })
+    if (!this.#isClosed) {
+      this.#transmit({ data: typeof data === 'string' ? data : data.slice() })
     }
   }
 
   close(code = 1000, reason = ''): void {
-    if (this.#over) {
+    if (this.#isClosed) {
       return
     }
 
-    this.#over = true
-    this.#put({ code, reason })
+    this.#isClosed = true
+    this.#transmit({ code, reason })
   }
 
   break(): void {
     this.#inFlight.length = 0
-    this.#silent = true
+    this.#isSilent = true
     const { world } = this.#network
-    world.after(this.#network.delayMs(this.#peer, this.#name), () => this.#end(ABNORMAL, '', false))
+    world.after(this.#network.delayMs(this.#peer, this.#name), () => this.#end(CLOSE_ABNORMAL, '', false))
   }
 
   get silent(): boolean {
-    return this.#silent
+    return this.#isSilent
   }
 
   silence(): void {
-    this.#silent = true
+    this.#isSilent = true
   }
 
-  #put(parcel: Parcel): void {
+  #transmit(frame: SocketFrame): void {
     const { world } = this.#network
     let delayMs = this.#network.delayMs(this.#name, this.#peer)
 
@@ -184,61 +191,65 @@ export class ConnectionEnd {
       delayMs += RETRANSMIT_MS
     }
 
-    const after = this.#inFlight.at(-1)?.atMs ?? 0
-    this.#inFlight.push({ atMs: Math.max(after, world.nowMs + delayMs), parcel })
-    this.#pump()
+    // A message cannot overtake the previous one.
+    const previousAtMs = this.#inFlight.at(-1)?.atMs ?? 0
+    this.#inFlight.push({ atMs: Math.max(previousAtMs, world.nowMs + delayMs), frame })
+    this.#scheduleDelivery()
   }
 
   /** Delivers the next message in order. Waits while a partition separates the ends. */
-  #pump(): void {
+  #scheduleDelivery(): void {
     const next = this.#inFlight[0]
-    if (this.#pumping || next === undefined) {
+    if (this.#isDeliveryScheduled || next === undefined) {
       return
     }
 
-    this.#pumping = true
+    this.#isDeliveryScheduled = true
     this.#network.world.at(next.atMs, () => {
-      this.#pumping = false
+      this.#isDeliveryScheduled = false
 
-      if (this.#silent) {
+      if (this.#isSilent) {
         return
       }
 
       if (!this.#network.reaches(this.#name, this.#peer)) {
-        this.#pumping = true
+        this.#isDeliveryScheduled = true
         this.#network.world.after(RETRY_MS, () => {
-          this.#pumping = false
-          this.#pump()
+          this.#isDeliveryScheduled = false
+          this.#scheduleDelivery()
         })
         return
       }
 
       if (this.#inFlight[0] === next) {
         this.#inFlight.shift()
-        this.other?.arrived(next.parcel)
+        this.other?.arrived(next.frame)
       }
 
-      this.#pump()
+      this.#scheduleDelivery()
     })
   }
 
-  arrived(parcel: Parcel): void {
-    if ('data' in parcel) {
-      if (!this.#over) {
-        this.events?.message(parcel.data)
+  arrived(frame: SocketFrame): void {
+    if ('data' in frame) {
+      if (!this.#isClosed) {
+        this.events?.message(frame.data)
       }
-    } else {
-      const goodbye = this.#over
-      this.#end(parcel.code, parcel.reason, true)
 
-      if (!goodbye) {
-        this.#put({ code: parcel.code, reason: parcel.reason })
-      }
+      return
+    }
+
+    // A close frame is echoed, unless it is itself the answer to ours.
+    const hadClosed = this.#isClosed
+    this.#end(frame.code, frame.reason, true)
+
+    if (!hadClosed) {
+      this.#transmit({ code: frame.code, reason: frame.reason })
     }
   }
 
   #end(code: number, reason: string, clean: boolean): void {
-    this.#over = true
+    this.#isClosed = true
     const { events } = this
     this.events = undefined
     events?.closed(code, reason, clean)

@@ -7,7 +7,7 @@ import { FAILING_SEEDS, type Kind, playSchedule } from './kinds.ts'
 
 const PROGRESS_MS = 10_000
 
-function remember(kind: Kind, seed: number): void {
+function recordFailingSeed(kind: Kind, seed: number): void {
   const known: Record<Kind, number[]> = JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
   if (known[kind].includes(seed)) {
     return
@@ -26,12 +26,12 @@ export async function playSchedules(
 
   // Attribute unhandled rejections to the schedule that is currently running.
   let unhandled: unknown
-  const keep = (error: unknown) => {
+  const onUnhandledRejection = (error: unknown) => {
     unhandled = error
   }
-  process.on('unhandledRejection', keep)
+  process.on('unhandledRejection', onUnhandledRejection)
 
-  let printedMs = performance.now()
+  let printedAtMs = performance.now()
   for (let seed = first; seed < first + count; seed++) {
     try {
       await playSchedule(kind, seed)
@@ -40,18 +40,18 @@ export async function playSchedules(
       }
     } catch (error) {
       unhandled = undefined
-      remember(kind, seed)
+      recordFailingSeed(kind, seed)
       faults.push(`seed ${seed}: ${error instanceof Error ? error.message : error}`)
     }
 
-    if (performance.now() - printedMs < PROGRESS_MS) {
+    if (performance.now() - printedAtMs < PROGRESS_MS) {
       continue
     }
 
-    printedMs = performance.now()
+    printedAtMs = performance.now()
     print(`${seed - first + 1} of ${count} schedules, ${faults.length} failed`)
   }
 
-  process.off('unhandledRejection', keep)
+  process.off('unhandledRejection', onUnhandledRejection)
   return { faults, counts: { schedules: count } }
 }

@@ -57,8 +57,8 @@ export class Random {
 
   /** Returns `count` different entries, in random order. */
   sample<T>(list: readonly T[], count: number): T[] {
-    const left = [...list]
-    return Array.from({ length: count }, () => left.splice(this.below(left.length), 1)[0] as T)
+    const remaining = [...list]
+    return Array.from({ length: count }, () => remaining.splice(this.below(remaining.length), 1)[0] as T)
   }
 
   /** Returns an exponentially distributed value, such as the time between independent events. */

@@ -46,12 +46,12 @@ export class RoomHost implements Members {
   readonly #connections = new Map<RoomSocketPort, Connection>()
   readonly #bySlot = new Map<number, Connection>()
   /** Called with each effect, for tests that check the machine's decisions. */
-  readonly #watch: (effect: RoomEffect) => void
+  readonly #onEffect: (effect: RoomEffect) => void
   #machine: RoomMachine
 
-  constructor(config: RoomConfig, watch: (effect: RoomEffect) => void = () => {}) {
+  constructor(config: RoomConfig, onEffect: (effect: RoomEffect) => void = () => {}) {
     this.#config = config
-    this.#watch = watch
+    this.#onEffect = onEffect
     this.#machine = new RoomMachine(this, config)
   }
 
@@ -161,11 +161,11 @@ export class RoomHost implements Members {
   }
 
   lastPingMs(member: Member): number {
-    return Math.max(this.#connectionOf(member)?.lastPingMs ?? 0, member.joinedAtMs)
+    return Math.max(this.#findConnection(member)?.lastPingMs ?? 0, member.joinedAtMs)
   }
 
   unreadBytes(member: Member): number {
-    return this.#connectionOf(member)?.unreadBytes ?? 0
+    return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
   accessOf(): Uint8Array {
@@ -182,7 +182,7 @@ export class RoomHost implements Members {
 
   #receive(input: RoomInput, nowMs: number, joining?: RoomSocketPort): void {
     for (const effect of this.#machine.receive(input, nowMs)) {
-      this.#watch(effect)
+      this.#onEffect(effect)
       this.#perform(effect, nowMs, joining)
     }
   }
@@ -202,7 +202,7 @@ export class RoomHost implements Members {
         return
 
       case 'send':
-        return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
+        return this.#send(this.#findConnection(effect.to), effect.frame, nowMs)
 
       case 'sendAll':
         for (const connection of [...this.#connections.values()]) {
@@ -220,7 +220,7 @@ export class RoomHost implements Members {
         return
 
       case 'remove': {
-        const connection = this.#connectionOf(effect.member)
+        const connection = this.#findConnection(effect.member)
         if (connection === undefined) {
           return
         }
@@ -235,7 +235,7 @@ export class RoomHost implements Members {
       }
 
       case 'reduceUnread': {
-        const connection = this.#connectionOf(effect.member)
+        const connection = this.#findConnection(effect.member)
         if (connection !== undefined) {
           connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
         }
@@ -244,7 +244,7 @@ export class RoomHost implements Members {
       }
 
       case 'save': {
-        const connection = this.#connectionOf(effect.member)
+        const connection = this.#findConnection(effect.member)
         if (connection !== undefined) {
           connection.attachment = packMember(effect.member, connection.attachment)
         }
@@ -271,10 +271,10 @@ export class RoomHost implements Members {
   }
 
   #add(member: Member, socket: RoomSocketPort): void {
-    const before = this.#bySlot.get(slotOf(member.address))
-    if (before !== undefined) {
-      this.#remove(before)
-      refuseAndClose(before.socket, 'superseded')
+    const replaced = this.#bySlot.get(slotOf(member.address))
+    if (replaced !== undefined) {
+      this.#remove(replaced)
+      refuseAndClose(replaced.socket, 'superseded')
     }
 
     const connection = {
@@ -294,7 +294,7 @@ export class RoomHost implements Members {
     this.#bySlot.delete(slotOf(connection.member.address))
   }
 
-  #connectionOf(member: Member): Connection | undefined {
+  #findConnection(member: Member): Connection | undefined {
     const connection = this.#bySlot.get(slotOf(member.address))
     return connection?.member === member ? connection : undefined
   }

@@ -13,7 +13,7 @@ import { World } from './simulator.ts'
 
 const ROOM = 'town'
 
-interface Sent {
+interface SentMessage {
   readonly by: Client
   readonly to: string
   readonly text: string
@@ -34,13 +34,15 @@ export class RoomSimulation {
   readonly edge: EdgeNode
   readonly random: Random
   readonly alive = new Map<string, Client>()
-  readonly sent: Sent[] = []
+  readonly sent: SentMessage[] = []
   readonly #keysOf: RoomSimulationOptions['keysOf']
   readonly #generations = new Map<string, number>()
   /** The time at which each client ended, keyed by connection id. Running clients have no entry. */
   readonly #goneAtMs = new Map<string, number>()
+  /** The number of overlapping outages of each client that is cut off. */
   readonly #cutOff = new Map<string, number>()
-  readonly #order = new Map<string, number>()
+  /** The last token that was delivered on each lane of each link. */
+  readonly #lastTokens = new Map<string, number>()
   #oldestGhostMs = 0
   /** Errors from callbacks and promises, which the test must throw itself. */
   readonly failures: unknown[] = []
@@ -84,18 +86,22 @@ export class RoomSimulation {
 
   leaves(name: string): void {
     this.#client(name).leaves()
-    this.#goes(name)
+    this.#recordExit(name)
   }
 
   vanishes(name: string): void {
     this.#client(name).vanishes()
-    this.#goes(name)
+    this.#recordExit(name)
   }
 
   /** Reloads the page. The same peer joins again after 300 ms, with a new session. */
   reloads(name: string): void {
     this.leaves(name)
-    this.world.after(300, () => this.alive.has(name) || this.joins(name))
+    this.world.after(300, () => {
+      if (!this.alive.has(name)) {
+        this.joins(name)
+      }
+    })
   }
 
   /**
@@ -104,18 +110,23 @@ export class RoomSimulation {
    */
   cutsOff(client: Client, ms: number): void {
     this.#cutOff.set(client.name, (this.#cutOff.get(client.name) ?? 0) + 1)
-    this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))
+    this.#isolateCutOffClients()
     this.world.after(ms, () => {
-      const times = (this.#cutOff.get(client.name) ?? 1) - 1
-      if (times === 0) {
+      const remaining = (this.#cutOff.get(client.name) ?? 1) - 1
+      if (remaining === 0) {
         this.#cutOff.delete(client.name)
       } else {
-        this.#cutOff.set(client.name, times)
+        this.#cutOff.set(client.name, remaining)
       }
 
-      this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))
+      this.#isolateCutOffClients()
       client.networkChanges()
     })
+  }
+
+  #isolateCutOffClients(): void {
+    const islands = [...this.#cutOff.keys()].map((name) => [name])
+    this.network.partition(...islands)
   }
 
   someone(): Client {
@@ -178,13 +189,13 @@ export class RoomSimulation {
 
     // Tokens are sequential, so they must increase on each lane of each link. That proves that
     // messages arrive once and in order.
-    const lane0 = `${from} ${to.id} ${lane}`
-    const before = this.#order.get(lane0) ?? -1
-    if (token <= before) {
-      throw new Error(`${to.name} received ${token} after ${before}`)
+    const laneKey = `${from} ${to.id} ${lane}`
+    const lastToken = this.#lastTokens.get(laneKey) ?? -1
+    if (token <= lastToken) {
+      throw new Error(`${to.name} received ${token} after ${lastToken}`)
     }
 
-    this.#order.set(lane0, token)
+    this.#lastTokens.set(laneKey, token)
     sent.deliveries++
   }
 
@@ -213,7 +224,7 @@ export class RoomSimulation {
     const sinceMs = this.world.nowMs
     while (!this.agrees) {
       if (this.world.nowMs - sinceMs > withinMs) {
-        throw new Error(`seed ${this.world.seed}: ${this.#disagreement()}`)
+        throw new Error(`seed ${this.world.seed}: ${this.#describeDisagreement()}`)
       }
 
       this.runs(500)
@@ -222,11 +233,11 @@ export class RoomSimulation {
     return this.world.nowMs - sinceMs
   }
 
-  get unsettled(): Sent[] {
+  get unsettled(): SentMessage[] {
     return this.sent.filter(({ outcome }) => outcome === undefined)
   }
 
-  #disagreement(): string {
+  #describeDisagreement(): string {
     const all = [...this.alive.values()]
     return all
       .map(
@@ -253,7 +264,7 @@ export class RoomSimulation {
     }
   }
 
-  #goes(name: string): void {
+  #recordExit(name: string): void {
     this.#goneAtMs.set(this.#client(name).id, this.world.nowMs)
     this.alive.delete(name)
     this.world.trace(name, 'is gone')

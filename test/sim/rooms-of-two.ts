@@ -7,7 +7,7 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { EncryptedConnection } from './encrypted-connection.ts'
-import { EncryptedLink, type Seen } from './encrypted-link.ts'
+import { EncryptedLink, type RelayRoute } from './encrypted-link.ts'
 import type { Network } from './network.ts'
 import type { Random } from './random.ts'
 import type { World } from './simulator.ts'
@@ -21,7 +21,7 @@ interface Membership {
 export class Room {
   readonly name: string
   /** The actual address and session of each peer in the room, by name. */
-  readonly truth = new Map<string, Membership>()
+  readonly members = new Map<string, Membership>()
   /** The addresses and sessions that each peer last learned from the room, by name. */
   readonly known = new Map<string, ReadonlyMap<string, Membership>>()
   /** True if the room relays no messages. */
@@ -65,9 +65,11 @@ export class RoomsOfTwo {
   readonly messages: SentMessage[] = []
   readonly failures: unknown[] = []
   readonly #suite: Suite
-  readonly #order = new Map<string, number>()
+  /** The last token that was delivered on each lane. */
+  readonly #lastTokens = new Map<string, number>()
+  readonly #abandoned = new WeakSet<SentMessage>()
   connection: EncryptedConnection | undefined
-  #addresses = 1
+  #nextAddress = 1
 
   constructor(
     world: World,
@@ -82,12 +84,12 @@ export class RoomsOfTwo {
     this.rooms = ['hall', 'garden', 'cellar'].map((name) => new Room(name))
     this.people = [new Person('anna', identities[0]), new Person('bert', identities[1])]
 
-    for (const each of this.people) {
-      each.session = world.random(each.name).bytes(16)
+    for (const person of this.people) {
+      person.session = world.random(person.name).bytes(16)
     }
 
-    for (const each of this.people) {
-      this.#links(each)
+    for (const person of this.people) {
+      this.#replaceLink(person)
     }
   }
 
@@ -98,22 +100,22 @@ export class RoomsOfTwo {
   /**
    * Reloads a peer's page, which starts a new session. Both peers replace their link to the other.
    */
-  begins(person: Person): void {
+  reloads(person: Person): void {
     person.generation++
     person.session = this.world.random(`${person.name} ${person.generation}`).bytes(16)
 
-    for (const each of this.people) {
-      this.#links(each)
+    for (const peer of this.people) {
+      this.#replaceLink(peer)
     }
 
     for (const room of this.rooms) {
-      if (room.truth.has(person.name)) {
+      if (room.members.has(person.name)) {
         this.enters(person, room)
       }
     }
   }
 
-  #links(person: Person): void {
+  #replaceLink(person: Person): void {
     person.link?.stop()
     const { identity } = person
     const peer = this.other(person)
@@ -134,11 +136,17 @@ export class RoomsOfTwo {
           person.epoch = Math.max(person.epoch + 1, Math.floor(this.world.nowMs / 1_000))
           return person.epoch
         },
-        see: () => this.#seen(person),
-        relay: (bytes, room) => this.#carries(person, room, bytes.slice()),
-        delivered: (lane, data) => person.link === link && this.#delivered(person, lane, data),
+        relayRoutes: () => this.#findRoutes(person),
+        relay: (bytes, room) => this.#relay(person, room, bytes.slice()),
+        delivered: (lane, data) => {
+          if (person.link === link) {
+            this.#delivered(person, lane, data)
+          }
+        },
         settled: (token, outcome) => this.#settled(token, outcome),
-        failed: (error) => void this.failures.push(error),
+        failed: (error) => {
+          this.failures.push(error)
+        },
       },
     )
 
@@ -150,12 +158,12 @@ export class RoomsOfTwo {
    * separate delay.
    */
   enters(person: Person, room: Room): void {
-    room.truth.set(person.name, { address: this.#addresses++, session: person.session })
+    room.members.set(person.name, { address: this.#nextAddress++, session: person.session })
     this.notifies(room)
   }
 
   leaves(person: Person, room: Room): void {
-    room.truth.delete(person.name)
+    room.members.delete(person.name)
     this.notifies(room)
   }
 
@@ -163,17 +171,14 @@ export class RoomsOfTwo {
   notifies(room: Room): void {
     for (const person of this.people) {
       const { generation } = person
-      this.world.after(
-        this.network.delayMs(room.name, person.name) + this.random.below(300),
-        () => {
-          if (person.generation !== generation) {
-            return
-          }
+      const delayMs = this.network.delayMs(room.name, person.name) + this.random.below(300)
 
-          room.known.set(person.name, new Map(room.truth))
+      this.world.after(delayMs, () => {
+        if (person.generation === generation) {
+          room.known.set(person.name, new Map(room.members))
           person.link.reachChanged()
-        },
-      )
+        }
+      })
     }
   }
 
@@ -202,16 +207,14 @@ export class RoomsOfTwo {
   /** Messages that have no outcome yet, excluding those of ended sessions. */
   get unsettled(): readonly SentMessage[] {
     return this.messages.filter(
-      (message) => message.outcome === undefined && this.#abandoned.get(message) !== 'over',
+      (message) => message.outcome === undefined && !this.#abandoned.has(message),
     )
   }
-
-  readonly #abandoned = new WeakMap<SentMessage, 'over'>()
 
   abandonMessagesOf(person: Person): void {
     for (const message of this.messages) {
       if (message.by === person && message.outcome === undefined) {
-        this.#abandoned.set(message, 'over')
+        this.#abandoned.add(message)
       }
     }
   }
@@ -239,31 +242,27 @@ export class RoomsOfTwo {
 
     // Tokens are sequential, so they must increase on each lane for as long as both sessions last.
     const key = `${to.name} ${to.generation} ${message.lane}`
-    const before = this.#order.get(key) ?? -1
+    const before = this.#lastTokens.get(key) ?? -1
     if (token <= before) {
       throw new Error(`${to.name} received ${token} after ${before}`)
     }
 
-    this.#order.set(key, token)
+    this.#lastTokens.set(key, token)
     message.deliveries++
   }
 
-  #seen(person: Person): readonly Seen[] {
-    const them = this.other(person)
-    return this.rooms.flatMap((room): Seen[] => {
+  #findRoutes(person: Person): readonly RelayRoute[] {
+    const peer = this.other(person)
+    return this.rooms.flatMap((room): RelayRoute[] => {
       const known = room.known.get(person.name)
-      const [ours, theirs] = [known?.get(person.name), known?.get(them.name)]
+      const ours = known?.get(person.name)
+      const theirs = known?.get(peer.name)
       if (ours === undefined || theirs === undefined) {
         return []
       }
 
-      // The room still has an earlier session of this peer.
-      if (ours.session !== person.session) {
-        return []
-      }
-
-      // The room still has an earlier session of the other peer.
-      if (theirs.session !== them.session) {
+      // The room may still list an earlier session of either peer.
+      if (ours.session !== person.session || theirs.session !== peer.session) {
         return []
       }
 
@@ -276,25 +275,20 @@ export class RoomsOfTwo {
    * Relays a message as a real room does, which requires that the sender is in the room and the
    * recipient's address is still valid.
    */
-  #carries(from: Person, name: string, bytes: Uint8Array): void {
-    const room = this.rooms.find((each) => each.name === name) as Room
+  #relay(from: Person, name: string, bytes: Uint8Array): void {
+    const room = this.rooms.find((candidate) => candidate.name === name) as Room
     const to = this.other(from)
-    const named = room.known.get(from.name)?.get(to.name)?.address
+    const address = room.known.get(from.name)?.get(to.name)?.address
     const { generation } = from
+
     this.network.packet(from.name, to.name, () => {
-      if (
-        room.silent ||
-        from.generation !== generation ||
-        room.truth.get(to.name)?.address !== named
-      ) {
-        return
-      }
+      const isSenderInRoom =
+        from.generation === generation && room.members.get(from.name)?.session === from.session
+      const isAddressValid = room.members.get(to.name)?.address === address
 
-      if (room.truth.get(from.name)?.session !== from.session) {
-        return
+      if (isSenderInRoom && isAddressValid && !room.silent) {
+        to.link.receive('relay', bytes.slice(), name)
       }
-
-      to.link.receive('relay', bytes.slice(), name)
     })
   }
 }

@@ -11,7 +11,9 @@ import { toySuite } from './toy-suite.ts'
 
 const BAD_NETWORK: Conditions = { lossShare: 0.25, duplicateShare: 0.1, jitterMs: 600 }
 const LANES: readonly Lane[] = ['control', 'streams', 'service']
+/** After the faults end, all earlier messages must settle within this time. */
 const SETTLED_MS = 90_000
+/** Without faults, new messages are acknowledged within this time. */
 const PATH_MS = 20_000
 
 export interface Outcome {
@@ -36,18 +38,18 @@ async function play(seed: number | string): Promise<Outcome> {
   const suite = toySuite(world.random('suite').bytes)
   const identity = (name: string) => identityFromSeed(suite, world.random(name).bytes(32))
   const network = new Network(world, GOOD_NETWORK, seededLatency(world.random('map')))
-  const two = new RoomsOfTwo(world, network, suite, [
+  const scenario = new RoomsOfTwo(world, network, suite, [
     await identity('anna'),
     await identity('bert'),
   ])
-  const { random } = two
+  const { random } = scenario
 
-  for (const person of two.people) {
-    two.enters(person, random.pick(two.rooms))
+  for (const person of scenario.people) {
+    scenario.enters(person, random.pick(scenario.rooms))
   }
 
   network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
-  const everyMs = random.pick([500, 3_000, 9_000])
+  const faultEveryMs = random.pick([500, 3_000, 9_000])
   const untilMs = world.nowMs + 5_000 + random.below(60_000)
   const sendMessages = () => {
     if (world.nowMs >= untilMs) {
@@ -55,7 +57,7 @@ async function play(seed: number | string): Promise<Outcome> {
     }
 
     const bytes = random.chance(0.1) ? random.below(80_000) : random.below(200)
-    two.sends(random.pick(two.people), random.pick(LANES), bytes)
+    scenario.sends(random.pick(scenario.people), random.pick(LANES), bytes)
     world.after(random.exponential(1_500), sendMessages)
   }
 
@@ -64,115 +66,119 @@ async function play(seed: number | string): Promise<Outcome> {
       return
     }
 
-    injectFault(two)
-    world.after(random.exponential(everyMs), injectFaults)
+    injectFault(scenario)
+    world.after(random.exponential(faultEveryMs), injectFaults)
   }
 
   sendMessages()
   injectFaults()
-  await passes(two, untilMs - world.nowMs)
-  endFaults(two)
+  await advance(scenario, untilMs - world.nowMs)
+  endFaults(scenario)
 
   const settledMs = await until(
-    two,
+    scenario,
     'all acknowledged',
-    () => two.unsettled.length === 0,
+    () => scenario.unsettled.length === 0,
     SETTLED_MS,
   )
 
-  const last = two.messages.length
-  for (const person of two.people) {
+  const firstNew = scenario.messages.length
+  for (const person of scenario.people) {
     for (const lane of LANES) {
-      two.sends(person, lane, 0)
+      scenario.sends(person, lane, 0)
     }
   }
 
   const acknowledged = () =>
-    two.messages.slice(last).every(({ outcome }) => outcome === 'acknowledged')
-  const pathMs = await until(two, 'a path', acknowledged, PATH_MS)
-  return { hash: world.hash, messages: two.messages.length, settledMs, pathMs }
+    scenario.messages.slice(firstNew).every(({ outcome }) => outcome === 'acknowledged')
+  const pathMs = await until(scenario, 'a path', acknowledged, PATH_MS)
+  return { hash: world.hash, messages: scenario.messages.length, settledMs, pathMs }
 }
 
-function injectFault(two: RoomsOfTwo): void {
-  const { random, rooms, world } = two
-  const person = random.pick(two.people)
+function injectFault(scenario: RoomsOfTwo): void {
+  const { random, rooms, world } = scenario
+  const person = random.pick(scenario.people)
   const room = random.pick(rooms)
-  random.pick([
-    () => two.enters(person, room),
-    () => two.enters(person, room),
-    () => two.enters(person, room),
-    () => two.leaves(person, room),
+
+  // Faults that are listed more than once are more likely.
+  const fault = random.pick([
+    () => scenario.enters(person, room),
+    () => scenario.enters(person, room),
+    () => scenario.enters(person, room),
+    () => scenario.leaves(person, room),
     () => {
       room.silent = !room.silent
     },
     () => {
       room.lies = !room.lies
-      two.notifies(room)
+      scenario.notifies(room)
     },
-    () => two.connects(false),
-    () => two.connects(false),
-    () => two.connects(random.chance(0.5)),
-    () => two.connection?.closes(),
+    () => scenario.connects(false),
+    () => scenario.connects(false),
+    () => scenario.connects(random.chance(0.5)),
+    () => scenario.connection?.closes(),
     () => {
-      const { connection } = two
+      const { connection } = scenario
       connection?.goesSilent()
       world.after(random.exponential(6_000), () => connection?.resumes())
     },
-    () => reloads(two, person),
+    () => reload(scenario, person),
     () => {
-      two.network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
+      scenario.network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
     },
-  ])()
+  ])
+
+  fault()
 }
 
-function reloads(two: RoomsOfTwo, person: Person): void {
-  two.connection?.closes()
+function reload(scenario: RoomsOfTwo, person: Person): void {
+  scenario.connection?.closes()
 
-  for (const each of two.people) {
-    two.abandonMessagesOf(each)
+  for (const peer of scenario.people) {
+    scenario.abandonMessagesOf(peer)
   }
 
-  two.begins(person)
+  scenario.reloads(person)
 }
 
 /**
  * Repairs one room, with both peers in it. The other rooms stay as they are, and do not change any
  * more.
  */
-function endFaults(two: RoomsOfTwo): void {
-  two.network.conditions = GOOD_NETWORK
-  two.connection?.resumes()
+function endFaults(scenario: RoomsOfTwo): void {
+  scenario.network.conditions = GOOD_NETWORK
+  scenario.connection?.resumes()
 
-  const honest = two.random.pick(two.rooms)
+  const honest = scenario.random.pick(scenario.rooms)
   honest.silent = false
   honest.lies = false
 
-  for (const person of two.people) {
-    two.enters(person, honest)
+  for (const person of scenario.people) {
+    scenario.enters(person, honest)
   }
 }
 
-async function passes(two: RoomsOfTwo, ms: number): Promise<void> {
-  await two.world.runsWithPromises(ms)
-  if (two.failures.length > 0) {
-    throw two.failures[0]
+async function advance(scenario: RoomsOfTwo, ms: number): Promise<void> {
+  await scenario.world.runsWithPromises(ms)
+  if (scenario.failures.length > 0) {
+    throw scenario.failures[0]
   }
 }
 
 async function until(
-  two: RoomsOfTwo,
+  scenario: RoomsOfTwo,
   what: string,
   condition: () => boolean,
   withinMs: number,
 ): Promise<number> {
-  const sinceMs = two.world.nowMs
+  const sinceMs = scenario.world.nowMs
   while (!condition()) {
-    if (two.world.nowMs - sinceMs >= withinMs) {
+    if (scenario.world.nowMs - sinceMs >= withinMs) {
       throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
     }
 
-    await passes(two, 100)
+    await advance(scenario, 100)
   }
 
-  return two.world.nowMs - sinceMs
+  return scenario.world.nowMs - sinceMs
 }

@@ -27,7 +27,7 @@ export class RosterView {
 
     switch (frame.kind) {
       case 'welcome':
-        return this.#begin(frame)
+        return this.#reset(frame)
 
       case 'roster':
         if (this.address === undefined || this.complete) {
@@ -52,7 +52,7 @@ export class RosterView {
         return this.#remove(frame)
 
       case 'logged':
-        this.#known(frame.address)
+        this.#requireMember(frame.address)
         return this.#advance(frame.position)
 
       case 'appended':
@@ -60,7 +60,7 @@ export class RosterView {
         return this.#advance(frame.position)
 
       case 'reconnecting':
-        this.reconnecting.set(frame.address, this.#known(frame.address))
+        this.reconnecting.set(frame.address, this.#requireMember(frame.address))
         this.members.delete(frame.address)
         return
 
@@ -68,7 +68,7 @@ export class RosterView {
         return this.#returned(frame.member)
 
       case 'metadata':
-        this.members.set(frame.address, { ...this.#known(frame.address), metadata: frame.metadata })
+        this.members.set(frame.address, { ...this.#requireMember(frame.address), metadata: frame.metadata })
         return
 
       case 'relay':
@@ -76,7 +76,7 @@ export class RosterView {
       case 'broadcast':
         // The room allows a member to send messages to itself.
         if (frame.address !== this.address) {
-          this.#known(frame.address)
+          this.#requireMember(frame.address)
         }
         return
     }
@@ -90,7 +90,7 @@ export class RosterView {
     return [...this.members.values()].map(describeMember).sort()
   }
 
-  #begin({ address, resumed, logId, position }: FrameOf<'welcome'>): void {
+  #reset({ address, resumed, logId, position }: FrameOf<'welcome'>): void {
     this.logId = logId
     this.position = position
     this.reconnecting.clear()
@@ -110,8 +110,8 @@ export class RosterView {
   }
 
   #returned(member: RosterMember): void {
-    const known = this.reconnecting.get(member.address) ?? this.#known(member.address)
-    if (connectionOf(known) !== connectionOf(member)) {
+    const known = this.reconnecting.get(member.address) ?? this.#requireMember(member.address)
+    if (connectionKey(known) !== connectionKey(member)) {
       throw new Error(`another connection returned to address ${member.address}`)
     }
 
@@ -136,7 +136,7 @@ export class RosterView {
       throw new Error(`address ${member.address} was announced twice`)
     }
 
-    const connection = connectionOf(member)
+    const connection = connectionKey(member)
     if (this.#connections.has(connection)) {
       throw new Error('a connection was announced twice')
     }
@@ -154,10 +154,10 @@ export class RosterView {
 
     this.members.delete(address)
     this.reconnecting.delete(address)
-    this.#connections.delete(connectionOf(member))
+    this.#connections.delete(connectionKey(member))
   }
 
-  #known(address: number): RosterMember {
+  #requireMember(address: number): RosterMember {
     const member = this.members.get(address)
     if (member === undefined) {
       throw new Error(`a frame refers to address ${address}, which is not in the room`)
@@ -176,6 +176,6 @@ export function describeMember({
   return [address, ...[peer, session, metadata].map(toHex)].join(' ')
 }
 
-function connectionOf({ peer, session }: RosterMember): string {
+function connectionKey({ peer, session }: RosterMember): string {
   return toHex(peer) + toHex(session)
 }

@@ -13,7 +13,7 @@ import { flushPromises } from './simulator.ts'
 
 const BAD_NETWORK: Conditions = { lossShare: 0.2, duplicateShare: 0.1, jitterMs: 300 }
 const LANES: readonly Lane[] = ['control', 'streams', 'service']
-const ROOMS: readonly RoomConditions[] = [
+const ROOM_CONDITIONS: readonly RoomConditions[] = [
   { lossShare: 0, duplicateShare: 0, lateShare: 0 },
   { lossShare: 0.02, duplicateShare: 0.02, lateShare: 0.05 },
   { lossShare: 0.15, duplicateShare: 0.1, lateShare: 0.2 },
@@ -68,7 +68,7 @@ class Scenario {
     this.#names = names
   }
 
-  async passes(ms: number): Promise<void> {
+  async advance(ms: number): Promise<void> {
     const { sim } = this
     await sim.world.runsWithPromises(ms)
 
@@ -86,7 +86,7 @@ class Scenario {
         throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
       }
 
-      await this.passes(100)
+      await this.advance(100)
     }
 
     return world.nowMs - sinceMs
@@ -124,13 +124,14 @@ class Scenario {
       return
     }
 
-    random.pick([
+    // Faults that are listed more than once are more likely.
+    const fault = random.pick([
       () => this.#connects(a, b),
       () => this.#connects(a, b),
       () => this.#connects(a, b, random.chance(0.3)),
-      () => this.#connection((connection) => connection.closes()),
-      () => this.#connection((connection) => this.#silences(connection)),
-      () => this.#connection((connection) => this.#silences(connection)),
+      () => this.#withOpenConnection((connection) => connection.closes()),
+      () => this.#withOpenConnection((connection) => this.#silences(connection)),
+      () => this.#withOpenConnection((connection) => this.#silences(connection)),
       () => a.connection?.breaks(),
       () => a.connection?.breaks(),
       () => a.connection?.goesSilent(),
@@ -141,9 +142,11 @@ class Scenario {
       () => this.#reloads(a),
       () => this.#reloads(a),
       () => this.#reloadsWhileReceiving(a, b),
-      () => this.#changesRoom(),
-      () => this.#changesRoom(),
-    ])()
+      () => this.#changeRoomConditions(),
+      () => this.#changeRoomConditions(),
+    ])
+
+    fault()
   }
 
   endFaults(): void {
@@ -151,7 +154,7 @@ class Scenario {
     this.#isFaultFree = true
     sim.network.heal()
     sim.network.conditions = GOOD_NETWORK
-    Object.assign(this.#keys.room, ROOMS[0])
+    Object.assign(this.#keys.room, ROOM_CONDITIONS[0])
 
     for (const connection of this.#connections) {
       connection.resumes()
@@ -165,10 +168,10 @@ class Scenario {
     }
   }
 
-  #connection(then: (connection: EncryptedConnection) => void): void {
+  #withOpenConnection(action: (connection: EncryptedConnection) => void): void {
     const open = this.#connections.filter(({ over }) => !over)
     if (open.length > 0) {
-      then(this.sim.random.pick(open))
+      action(this.sim.random.pick(open))
     }
   }
 
@@ -199,11 +202,11 @@ class Scenario {
     })
   }
 
-  #changesRoom(): void {
-    Object.assign(this.#keys.room, this.sim.random.pick(ROOMS))
+  #changeRoomConditions(): void {
+    Object.assign(this.#keys.room, this.sim.random.pick(ROOM_CONDITIONS))
   }
 
-  get complete(): boolean {
+  get isGathered(): boolean {
     return this.sim.alive.size === this.#names.length && this.sim.agrees
   }
 }
@@ -229,7 +232,7 @@ interface Pace {
  * Most schedules last about a minute. Some last an hour, to test key and secret rotation, and a few
  * last a day, to test signature renewal.
  */
-function paceOf(random: Random): Pace {
+function choosePace(random: Random): Pace {
   const chance = random.unit()
   if (chance < 0.001) {
     return { lengthMs: 90_000_000, messageEveryMs: 600_000, faultEveryMs: 14_400_000 }
@@ -244,24 +247,23 @@ function paceOf(random: Random): Pace {
 }
 
 async function play(seed: number | string): Promise<ScheduleResult> {
-  const lazy: { keys?: Keyring } = {}
-  const sim = new RoomSimulation(seed, { keysOf: (name) => (lazy.keys as Keyring).keysOf(name) })
+  // The keys need the simulation's world, and the simulation asks for them only when clients join.
+  const sim: RoomSimulation = new RoomSimulation(seed, { keysOf: (name) => keys.keysOf(name) })
   const { world, random } = sim
   const names = Array.from({ length: random.chance(0.15) ? 3 : 2 }, (_, i) => `person ${i}`)
-  const keys = await Keyring.of(world, names)
-  lazy.keys = keys
+  const keys: Keyring = await Keyring.of(world, names)
 
   const scenario = new Scenario(sim, keys, names)
   for (const name of names) {
     sim.joins(name)
   }
 
-  await scenario.until('gathered', () => scenario.complete, 30_000)
+  await scenario.until('gathered', () => scenario.isGathered, 30_000)
 
   sim.network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
-  Object.assign(keys.room, random.pick(ROOMS))
+  Object.assign(keys.room, random.pick(ROOM_CONDITIONS))
 
-  const pace = paceOf(random)
+  const pace = choosePace(random)
   const untilMs = world.nowMs + pace.lengthMs
   const sendMessages = () => {
     if (world.nowMs >= untilMs) {
@@ -283,18 +285,10 @@ async function play(seed: number | string): Promise<ScheduleResult> {
 
   sendMessages()
   injectFaults()
-  await scenario.passes(untilMs - world.nowMs)
+  await scenario.advance(untilMs - world.nowMs)
   scenario.endFaults()
 
   const { settledMs, pathMs } = await checkRecovery(scenario)
-  const drops: Record<string, number> = {}
-
-  for (const link of keys.links) {
-    for (const [reason, times] of link.drops) {
-      drops[reason] = (drops[reason] ?? 0) + times
-    }
-  }
-
   return {
     seed,
     hash: world.hash,
@@ -305,8 +299,19 @@ async function play(seed: number | string): Promise<ScheduleResult> {
     pathMs,
     links: keys.links.length,
     direct: keys.links.reduce((sum, { direct }) => sum + direct, 0),
-    drops,
+    drops: countDrops(keys),
   }
+}
+
+function countDrops({ links }: Keyring): Record<string, number> {
+  const drops: Record<string, number> = {}
+  for (const link of links) {
+    for (const [reason, times] of link.drops) {
+      drops[reason] = (drops[reason] ?? 0) + times
+    }
+  }
+
+  return drops
 }
 
 /**
@@ -316,18 +321,18 @@ async function play(seed: number | string): Promise<ScheduleResult> {
 async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; pathMs: number }> {
   const { sim } = scenario
   const faultsEndedAtMs = sim.world.nowMs
-  await scenario.until('agreed', () => scenario.complete, SETTLES_MS)
+  await scenario.until('agreed', () => scenario.isGathered, SETTLES_MS)
 
   const ofRunningClients = () => sim.unsettled.filter(({ by }) => sim.alive.get(by.name) === by)
   await scenario.until(
     'all acknowledged',
-    () => scenario.complete && ofRunningClients().length === 0,
+    () => scenario.isGathered && ofRunningClients().length === 0,
     ACKNOWLEDGED_MS,
   )
 
   const settledMs = sim.world.nowMs - faultsEndedAtMs
   const all = [...sim.alive.values()]
-  const last = sim.sent.length
+  const firstNew = sim.sent.length
 
   for (const from of all) {
     for (const to of all) {
@@ -341,24 +346,33 @@ async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; p
 
   const pathMs = await scenario.until(
     'a path',
-    () => sim.sent.slice(last).every(({ outcome }) => outcome !== undefined),
+    () => sim.sent.slice(firstNew).every(({ outcome }) => outcome !== undefined),
     PATH_MS,
   )
 
+  checkOutcomes(scenario)
+
+  await flushPromises()
+  return { settledMs, pathMs }
+}
+
+/**
+ * Every message of a client that is still running must have arrived, unless its recipient reloaded.
+ */
+function checkOutcomes(scenario: Scenario): void {
+  const { sim } = scenario
+
   for (const { by, to, outcome, deliveries, text } of sim.sent) {
-    const who = `${text.slice(0, 8)} of ${by.name} to ${to.slice(-8)}`
+    const label = `${text.slice(0, 8)} of ${by.name} to ${to.slice(-8)}`
     const hasSurvived = sim.alive.get(by.name) === by
 
     if (outcome === 'acknowledged' && deliveries === 0) {
-      throw new Error(`${who} was acknowledged but never delivered`)
+      throw new Error(`${label} was acknowledged but never delivered`)
     }
 
     const abandoned = outcome === 'abandoned' && scenario.reloaded.has(to)
     if (hasSurvived && outcome !== 'acknowledged' && !abandoned) {
-      throw new Error(`${who}: ${outcome}`)
+      throw new Error(`${label}: ${outcome}`)
     }
   }
-
-  await flushPromises()
-  return { settledMs, pathMs }
 }

@@ -11,7 +11,7 @@ export interface ScheduledEvent {
   cancel(): void
 }
 
-interface Event extends ScheduledEvent {
+interface QueuedEvent extends ScheduledEvent {
   /** Events with the same time run in the order in which they were scheduled. */
   readonly seq: number
   run: (() => void) | undefined
@@ -20,7 +20,7 @@ interface Event extends ScheduledEvent {
 export class World {
   readonly seed: number | string
   readonly #random: Random
-  readonly #heap: Event[] = []
+  readonly #heap: QueuedEvent[] = []
   #nowMs = START_TIME_MS
   #seq = 0
   #hash = 0x811c9dc5
@@ -44,6 +44,7 @@ export class World {
     return this.#hash.toString(16).padStart(8, '0')
   }
 
+  /** The number of events that have run. */
   get ran(): number {
     return this.#ran
   }
@@ -62,7 +63,7 @@ export class World {
    * already due.
    */
   at(atMs: number, run: () => void): ScheduledEvent {
-    const event: Event = {
+    const event: QueuedEvent = {
       atMs: Math.max(atMs, this.#nowMs),
       seq: this.#seq++,
       run,
@@ -86,22 +87,21 @@ export class World {
 
   /** Runs the next event. If none is due by `untilMs`, advances to that time and returns false. */
   step(untilMs: number): boolean {
-    for (
-      let next = this.#heap[0];
-      next !== undefined && next.atMs <= untilMs;
-      next = this.#heap[0]
-    ) {
-      this.#pop()
-
-      if (next.run === undefined) {
-        continue
+    while (true) {
+      const next = this.#heap[0]
+      if (next === undefined || next.atMs > untilMs) {
+        break
       }
 
-      this.#nowMs = next.atMs
-      this.#ran++
-      next.run()
+      this.#pop()
 
-      return true
+      // A cancelled event has nothing to run.
+      if (next.run !== undefined) {
+        this.#nowMs = next.atMs
+        this.#ran++
+        next.run()
+        return true
+      }
     }
 
     this.#nowMs = untilMs
@@ -132,20 +132,22 @@ export class World {
     return this.#nowMs - sinceMs
   }
 
-  #push(event: Event): void {
+  // ---- the binary heap of events, with the earliest at its root ---------------------------------
+
+  #push(event: QueuedEvent): void {
     const heap = this.#heap
-    let at = heap.push(event) - 1
-    while (at > 0) {
-      const parent = (at - 1) >>> 1
-      if (!before(event, heap[parent] as Event)) {
+    let index = heap.push(event) - 1
+    while (index > 0) {
+      const parent = (index - 1) >>> 1
+      if (!runsBefore(event, heap[parent] as QueuedEvent)) {
         break
       }
 
-      heap[at] = heap[parent] as Event
-      at = parent
+      heap[index] = heap[parent] as QueuedEvent
+      index = parent
     }
 
-    heap[at] = event
+    heap[index] = event
   }
 
   #pop(): void {
@@ -155,26 +157,26 @@ export class World {
       return
     }
 
-    let at = 0
-    for (;;) {
-      let child = 2 * at + 1
-      if (child >= heap.length) {
+    let index = 0
+    while (true) {
+      const left = 2 * index + 1
+      const right = left + 1
+      if (left >= heap.length) {
         break
       }
 
-      if (child + 1 < heap.length && before(heap[child + 1] as Event, heap[child] as Event)) {
-        child++
-      }
-
-      if (!before(heap[child] as Event, last)) {
+      const isRightEarlier =
+        right < heap.length && runsBefore(heap[right] as QueuedEvent, heap[left] as QueuedEvent)
+      const child = isRightEarlier ? right : left
+      if (!runsBefore(heap[child] as QueuedEvent, last)) {
         break
       }
 
-      heap[at] = heap[child] as Event
-      at = child
+      heap[index] = heap[child] as QueuedEvent
+      index = child
     }
 
-    heap[at] = last
+    heap[index] = last
   }
 }
 
@@ -183,6 +185,6 @@ export function flushPromises(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
 
-function before(a: Event, b: Event): boolean {
+function runsBefore(a: QueuedEvent, b: QueuedEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq)
 }

@@ -17,33 +17,32 @@ import {
   type Suite,
 } from '../../protocol/core/crypto/suite.ts'
 
-const [KEM, SIGN, SEAL, MAC] = ['toy kem', 'toy signature', 'toy seal', 'toy mac'].map(utf8) as [
-  Uint8Array,
-  Uint8Array,
-  Uint8Array,
-  Uint8Array,
-]
+// These prefixes keep the different uses of the hash apart.
+const KEM = utf8('toy kem')
+const SIGN = utf8('toy signature')
+const SEAL = utf8('toy seal')
+const MAC = utf8('toy mac')
 
 const toyHash: Hash = {
   sha256: async (...parts) => sha256(parts),
   hmac: async (key, ...parts) => mac(key, parts),
   extract: async (salt, secret) => mac(salt, [secret]),
-  expand: async (key, info, length) => stretched(key, info, length),
+  expand: async (key, info, length) => expand(key, info, length),
 }
 
 const toyMlDsa: MlDsa = {
   signingKey: async (seed) => signingKey(seed),
   verify: async (publicKey, context, message, signature) =>
-    equalBytes(signature, signed(publicKey, context, message)),
+    equalBytes(signature, sign(publicKey, context, message)),
 }
 
 const toyEd25519: Ed25519 = {
   async signingKey(seed) {
     const publicKey = sha256([SIGN, seed])
-    return { publicKey, sign: async (bytes) => signedCompactly(publicKey, bytes) }
+    return { publicKey, sign: async (bytes) => signCompact(publicKey, bytes) }
   },
   verify: async (publicKey, signature, bytes) =>
-    equalBytes(signature, signedCompactly(publicKey, bytes)),
+    equalBytes(signature, signCompact(publicKey, bytes)),
 }
 
 /** Returns a suite that is deterministic if `random` is. */
@@ -54,7 +53,7 @@ export function toySuite(random: (length: number) => Uint8Array): Suite {
     kem: {
       keyPair: async (seed) => kemKeyPair(seed),
       encapsulate: async (publicKey) => {
-        const ciphertext = padded(random(32), SIZES.kemCiphertext)
+        const ciphertext = padWithZeros(random(32), SIZES.kemCiphertext)
         return { ciphertext, sharedSecret: sha256([KEM, publicKey, ciphertext]) }
       },
     },
@@ -66,7 +65,7 @@ export function toySuite(random: (length: number) => Uint8Array): Suite {
 }
 
 function kemKeyPair(seed: Uint8Array): KemKeyPair {
-  const publicKey = padded(sha256([KEM, seed]), SIZES.kemPublicKey)
+  const publicKey = padWithZeros(sha256([KEM, seed]), SIZES.kemPublicKey)
   return {
     publicKey,
     decapsulate: async (ciphertext) =>
@@ -75,16 +74,16 @@ function kemKeyPair(seed: Uint8Array): KemKeyPair {
 }
 
 function signingKey(seed: Uint8Array): SigningKey {
-  const publicKey = padded(sha256([SIGN, seed]), SIZES.mlDsaPublicKey)
-  return { publicKey, sign: async (context, message) => signed(publicKey, context, message) }
+  const publicKey = padWithZeros(sha256([SIGN, seed]), SIZES.mlDsaPublicKey)
+  return { publicKey, sign: async (context, message) => sign(publicKey, context, message) }
 }
 
-function signed(publicKey: Uint8Array, context: Uint8Array, message: Uint8Array): Uint8Array {
-  return padded(sha256([SIGN, publicKey, context, message]), SIZES.signature)
+function sign(publicKey: Uint8Array, context: Uint8Array, message: Uint8Array): Uint8Array {
+  return padWithZeros(sha256([SIGN, publicKey, context, message]), SIZES.signature)
 }
 
-function signedCompactly(publicKey: Uint8Array, bytes: Uint8Array): Uint8Array {
-  return padded(sha256([SIGN, publicKey, bytes]), SIZES.compactSignature)
+function signCompact(publicKey: Uint8Array, bytes: Uint8Array): Uint8Array {
+  return padWithZeros(sha256([SIGN, publicKey, bytes]), SIZES.compactSignature)
 }
 
 /**
@@ -94,6 +93,7 @@ function signedCompactly(publicKey: Uint8Array, bytes: Uint8Array): Uint8Array {
 function aeadKey(key: Uint8Array): AeadKey {
   const tag = (nonce: Uint8Array, aad: Uint8Array, text: Uint8Array) =>
     sha256([SEAL, key, nonce, Uint8Array.of(aad.length), aad, text]).subarray(0, SIZES.tag)
+
   return {
     seal: async (nonce, aad, plaintext) => {
       const sealed = new Uint8Array(plaintext.length + SIZES.tag)
@@ -108,17 +108,17 @@ function aeadKey(key: Uint8Array): AeadKey {
       }
 
       const plaintext = sealed.slice(0, sealed.length - SIZES.tag)
-      return equalBytes(tag(nonce, aad, plaintext), sealed.subarray(plaintext.length))
-        ? plaintext
-        : undefined
+      const isAuthentic = equalBytes(tag(nonce, aad, plaintext), sealed.subarray(plaintext.length))
+      return isAuthentic ? plaintext : undefined
     },
   }
 }
 
-function stretched(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
+function expand(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
   const bytes = new Uint8Array(length)
-  for (let at = 0; at < length; at += SIZES.hash) {
-    bytes.set(mac(key, [info, Uint8Array.of(at / SIZES.hash)]).subarray(0, length - at), at)
+  for (let offset = 0; offset < length; offset += SIZES.hash) {
+    const block = mac(key, [info, Uint8Array.of(offset / SIZES.hash)])
+    bytes.set(block.subarray(0, length - offset), offset)
   }
 
   return bytes
@@ -132,7 +132,7 @@ function sha256(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   return new Uint8Array(hash('sha256', concat(parts), 'buffer'))
 }
 
-function padded(bytes: Uint8Array, length: number): Uint8Array {
+function padWithZeros(bytes: Uint8Array, length: number): Uint8Array {
   const whole = new Uint8Array(length)
   whole.set(bytes)
   return whole

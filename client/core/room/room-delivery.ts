@@ -14,10 +14,7 @@ import {
 import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import { isStream, type LoggedMessage } from '../../../protocol/core/room/delivery/messages.ts'
 import {
-  type Handover,
-  type LinkMessage,
   type LinkOutcome,
-  newHandover,
   type OutboxEffect,
   type OutboxInput,
   RoomOutbox,
@@ -25,6 +22,7 @@ import {
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
+import { type Handover, type LinkMessage, newHandover } from '../../../protocol/core/room/delivery/outbox-state.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'

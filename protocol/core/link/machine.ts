@@ -5,8 +5,8 @@
 // splits messages into numbered fragments and retains them until they are acknowledged, and
 // receiver.ts reorders and reassembles them. Because this happens above the paths, the link can
 // switch paths at any time and simply resend what is unacknowledged. path-health.ts decides which
-// path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from 0
-// again. README.md has the details.
+// path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from
+// 0 again. README.md has the details.
 //
 // Invariants
 // 1. A message is delivered at most once per epoch, in the order of its lane.

@@ -1,6 +1,6 @@
-// Monitors a link's direct path and decides whether to use it. The path must be open and responsive,
-// meaning that the peer answers data with acknowledgements and pings with pongs. While the relay
-// also works, `PathChoice` compares the two. README.md has the timeouts.
+// Monitors a link's direct path and decides whether to use it. The path must be open and
+// responsive, meaning that the peer answers data with acknowledgements and pings with pongs. While
+// the relay also works, `PathChoice` compares the two. README.md has the timeouts.
 //
 // This code is downloaded only when a link first gets a direct path. It therefore also decides what
 // is sent redundantly, which needs such a path too.
@@ -87,8 +87,7 @@ export class PathHealth {
   /** When we sent the oldest data or ping that is still unanswered. */
   #awaitingSinceMs: number | undefined
   /**
-   * When we began waiting for a response. Unlike `#awaitingSinceMs`, it stays set when the path goes
-   * silent, until a response arrives.
+   * Like `#awaitingSinceMs`, but it stays set when the path goes silent, until a response arrives.
    */
   #unansweredSinceMs: number | undefined
   /**

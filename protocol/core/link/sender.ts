@@ -277,8 +277,8 @@ export class SendingLane {
     recovery.isDue = false
     recovery.resentUntil += frames.length
 
-    // In a small window, each acknowledgement ends exactly at `resentUntil`, so recovery would go on and
-    // send every new fragment twice.
+    // In a small window, each acknowledgement ends exactly at `resentUntil`, so recovery would go
+    // on and send every new fragment twice.
     if (bytesMax < LINK_WINDOW_BYTES && recovery.resentUntil === this.#nextSeq) {
       this.#recovery = undefined
     }

@@ -6,7 +6,7 @@ import { FRAME, SESSION_BYTES } from '../wire/frame-registry.ts'
 import { APPEND_BYTE_COST, TOKEN_COST } from './server/limits.ts'
 
 /** The tokens that a frame costs on top of the message that carries it. */
-export function extraTokensOf(frame: Uint8Array, memberCount: () => number): number {
+export function extraTokenCost(frame: Uint8Array, memberCount: () => number): number {
   switch (frame[0]) {
     case FRAME.append:
     case FRAME.broadcast:
@@ -27,7 +27,7 @@ export function extraTokensOf(frame: Uint8Array, memberCount: () => number): num
 }
 
 /** The bandwidth that a frame costs on top of its length. */
-export function extraBytesOf(frame: Uint8Array): number {
+export function extraByteCost(frame: Uint8Array): number {
   const isReadByAll = frame[0] === FRAME.append || frame[0] === FRAME.metadata
   return isReadByAll ? (APPEND_BYTE_COST - 1) * frame.length : 0
 }

@@ -130,7 +130,9 @@ interface UnsettledMessage {
 /** Stream numbers have 32 bits. */
 const IDS_END = 2 ** 32
 
-/** In place of the receiver's instance number, this addresses whichever instance gets the message. */
+/**
+ * In place of the receiver's instance number, this addresses whichever instance gets the message.
+ */
 const ANY_INSTANCE = 0
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {

@@ -10,7 +10,7 @@ import {
   RESEND_MIN_MS,
 } from '../../../protocol/core/link/limits.ts'
 import { lowestCost } from '../../support/cpu-time.ts'
-import { FAIR, World } from './simulation.ts'
+import { GOOD_PATH, World } from './simulation.ts'
 
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length
 
@@ -52,7 +52,7 @@ describe('a message', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'large', { lane: 'streams', bytes: 0.75 * LINK_WINDOW_BYTES })
-    world.after(2 * FAIR.delayMs)
+    world.after(2 * GOOD_PATH.delayMs)
     expect(world.a.machine.bytesInFlight).toBeLessThan(LINK_WINDOW_BYTES / 4)
   })
 
@@ -96,7 +96,7 @@ describe('retransmission', () => {
 
   it('a slow path does not make the link send everything twice', () => {
     const world = new World()
-    world.weather.relay = { delayMs: 700, jitterMs: 0, loss: 0, repeat: 0 }
+    world.conditions.relay = { delayMs: 700, jitterMs: 0, loss: 0, repeat: 0 }
     world.opens('relay')
 
     for (let i = 0; i < 20; i++) {
@@ -119,7 +119,7 @@ describe('retransmission', () => {
 
     // an acknowledgement with `next` 1 and a window of 0
     const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0])
-    world.give(world.a, { kind: 'frame', path: 'relay', bytes: frame })
+    world.dispatch(world.a, { kind: 'frame', path: 'relay', bytes: frame })
     world.sends(world.a, 'three')
     world.sends(world.a, 'four')
     expect(world.a.sent.filter(({ kind }) => kind === 'linkData').length).toBe(4)
@@ -192,7 +192,7 @@ describe('cancellation', () => {
     const world = new World()
     const token = world.sends(world.a, 'no')
     world.sends(world.a, 'yes')
-    world.give(world.a, { kind: 'cancel', token })
+    world.dispatch(world.a, { kind: 'cancel', token })
     world.opens('relay')
     world.after(1_000)
     expect(world.b.texts('control')).toEqual(['yes'])
@@ -206,7 +206,7 @@ describe('cancellation', () => {
     world.after(100)
     world.breaks('relay')
     const lost = world.sends(world.a, 'lost')
-    world.give(world.a, { kind: 'abandon' })
+    world.dispatch(world.a, { kind: 'abandon' })
     expect(world.a.outcomes.get(lost)).toBe('abandoned')
     world.opens('relay')
     const found = world.sends(world.a, 'found')
@@ -223,7 +223,7 @@ describe('cancellation', () => {
     world.passes = (from) => from !== world.a
     world.sends(world.a, 'large', { bytes: 200_000 })
     world.sends(world.a, 'small')
-    world.give(world.a, { kind: 'abandon' })
+    world.dispatch(world.a, { kind: 'abandon' })
     world.passes = () => true
     const found = world.sends(world.a, 'found')
     world.after(1_000)
@@ -242,7 +242,7 @@ describe('cancellation', () => {
     world.after(100)
     world.passes = () => true
     world.breaks('relay')
-    world.b.begins(201)
+    world.b.restarts(201)
     world.opens('relay')
     world.after(5_000)
     expect(world.b.texts('control').slice(-2)).toEqual(['unheard', 'waiting'])
@@ -375,7 +375,7 @@ describe('a relay with little capacity', () => {
   it('is reported after 7.5 s without progress, and no sooner if round trips were slow', () => {
     for (const delayMs of [20, 1_100]) {
       const world = new World()
-      world.weather.relay = { ...FAIR, delayMs }
+      world.conditions.relay = { ...GOOD_PATH, delayMs }
       world.opens('relay')
 
       for (const text of ['one', 'two', 'three', 'four']) {
@@ -403,7 +403,7 @@ describe('a relay with little capacity', () => {
 
     for (let roundTrips = 1; roundTrips <= 25; roundTrips++) {
       expect(dataFrames(world) - before).toBeLessThanOrEqual(2 * roundTrips)
-      world.after(2 * FAIR.delayMs)
+      world.after(2 * GOOD_PATH.delayMs)
     }
 
     world.after(5_000)

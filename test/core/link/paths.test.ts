@@ -7,7 +7,7 @@ import {
   PATH_PROVING_MS,
   STREAMS_SILENCE_MS,
 } from '../../../protocol/core/link/path-health.ts'
-import { FAIR, World } from './simulation.ts'
+import { GOOD_PATH, World } from './simulation.ts'
 
 function bothPaths(): World {
   const world = new World()
@@ -21,7 +21,7 @@ function bothPaths(): World {
 describe('streams', () => {
   it('send each fragment only once on a congested direct path, while ordinary messages switch to the relay', () => {
     const world = bothPaths()
-    world.weather.webrtc = { ...FAIR, delayMs: 2_000 }
+    world.conditions.webrtc = { ...GOOD_PATH, delayMs: 2_000 }
 
     for (let i = 0; i < 20; i++) {
       world.sends(world.a, `${i}`, { lane: 'streams', bytes: 60_000 })
@@ -59,7 +59,7 @@ describe('streams', () => {
     world.sends(world.a, 'file', { lane: 'streams' })
     world.after(1_000)
     world.breaks('webrtc')
-    world.after(FAIR.delayMs)
+    world.after(GOOD_PATH.delayMs)
     expect(world.b.texts('streams')).toEqual(['file'])
   })
 })
@@ -187,7 +187,7 @@ describe('a direct path', () => {
   it('a datagram is sent once if a path is up, and is dropped otherwise', () => {
     const world = new World()
     const datagram = (text: string) =>
-      world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(text) })
+      world.dispatch(world.a, { kind: 'datagram', data: new TextEncoder().encode(text) })
     datagram('nowhere')
     world.opens('relay')
     datagram('relayed')
@@ -201,7 +201,7 @@ describe('a direct path', () => {
     world.sends(world.a, 'one')
     world.passes = (from) => from === world.b
     world.sends(world.a, 'lost')
-    world.give(world.a, { kind: 'pathDown', path: 'relay' })
+    world.dispatch(world.a, { kind: 'pathDown', path: 'relay' })
     world.after(60_000)
     expect([...world.a.outcomes.values()]).toEqual(['acknowledged'])
   })
@@ -211,7 +211,7 @@ describe('a direct path', () => {
     world.opens('relay')
     world.sends(world.a, 'one')
     world.sends(world.a, 'two')
-    world.give(world.a, { kind: 'pathDown', path: 'relay' })
+    world.dispatch(world.a, { kind: 'pathDown', path: 'relay' })
     world.after(60_000) // the first acknowledgement arrives while no path is up
     expect(world.b.texts('control')).toEqual(['one', 'two'])
   })

@@ -10,7 +10,7 @@ import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { LINK } from '../resources.ts'
-import { FAIR, type Side, seeded, World } from './simulation.ts'
+import { GOOD_PATH, type Side, seeded, World } from './simulation.ts'
 
 type Who = 'a' | 'b'
 type Step =
@@ -68,7 +68,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
 )
 
-const weather = fc.record({
+const conditions = fc.record({
   delayMs: fc.integer({ min: 0, max: 900 }),
   jitterMs: fc.integer({ min: 0, max: 300 }),
   loss: fc.constantFrom(0, 0, 0.1, 0.4),
@@ -89,9 +89,9 @@ class Story {
   reloads = 0
   #epochs = 1_000
 
-  constructor(seed: number, relay: typeof FAIR, webrtc: typeof FAIR) {
+  constructor(seed: number, relay: typeof GOOD_PATH, webrtc: typeof GOOD_PATH) {
     this.world = new World(seeded(seed))
-    this.world.weather = { relay, webrtc }
+    this.world.conditions = { relay, webrtc }
   }
 
   take(step: Step): void {
@@ -122,7 +122,7 @@ class Story {
         return world.consumesAll(world[step.who])
 
       case 'abandon':
-        return world.give(world[step.who], { kind: 'abandon' })
+        return world.dispatch(world[step.who], { kind: 'abandon' })
 
       case 'cancel':
         return this.#cancel(step.who)
@@ -135,7 +135,7 @@ class Story {
   /** Repairs the network and reads everything, so that all messages can be settled. */
   heals(): void {
     const { world } = this
-    world.weather = { relay: FAIR, webrtc: FAIR }
+    world.conditions = { relay: GOOD_PATH, webrtc: GOOD_PATH }
 
     for (const side of [world.a, world.b]) {
       world.consumesAll(side)
@@ -172,7 +172,7 @@ class Story {
     }
 
     last.over = true
-    this.world.give(this.world[from], { kind: 'cancel', token: last.token })
+    this.world.dispatch(this.world[from], { kind: 'cancel', token: last.token })
   }
 
   #reload(): void {
@@ -184,7 +184,7 @@ class Story {
     // A link belongs to one page, so both sides start over, and messages to the previous page need
     // no outcome.
     for (const side of [world.a, world.b]) {
-      side.begins(++this.#epochs)
+      side.restarts(++this.#epochs)
       if (side.holding !== undefined) {
         side.holding = []
       }
@@ -211,8 +211,8 @@ describe('two links', () => {
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),
         fc.nat(),
-        weather,
-        weather,
+        conditions,
+        conditions,
         (steps, seed, relay, webrtc) => {
           const story = new Story(seed, relay, webrtc)
           for (const each of steps) {
@@ -257,7 +257,7 @@ describe('two links', () => {
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),
         fc.nat(),
-        weather,
+        conditions,
         (steps, seed, relay) => {
           const story = new Story(seed, relay, relay)
           for (const side of [story.world.a, story.world.b]) {

@@ -1,11 +1,11 @@
 // Tests critical messages, which a link sends on both of its paths.
 
 import { describe, expect, it } from 'vitest'
-import { FAIR, seeded, World } from './simulation.ts'
+import { GOOD_PATH, seeded, World } from './simulation.ts'
 
 function bothPaths(seed = 1): World {
   const world = new World(seeded(seed))
-  world.weather.relay = { ...FAIR, delayMs: 25 }
+  world.conditions.relay = { ...GOOD_PATH, delayMs: 25 }
   world.opens('relay')
   world.opens('webrtc')
   world.after(1_000)
@@ -62,8 +62,8 @@ describe('a critical message', () => {
   it('arrives once and in order although both paths lose, repeat and reorder frames', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const world = bothPaths(seed)
-      const weather = { delayMs: 10, jitterMs: 80, loss: 0.1, repeat: 0.1 }
-      world.weather = { relay: weather, webrtc: weather }
+      const conditions = { delayMs: 10, jitterMs: 80, loss: 0.1, repeat: 0.1 }
+      world.conditions = { relay: conditions, webrtc: conditions }
       const texts = Array.from({ length: 60 }, (_, i) => `${i}`)
       for (const [i, text] of texts.entries()) {
         world.sends(world.a, text, { priority: i % 3 === 0 ? 'normal' : 'critical' })

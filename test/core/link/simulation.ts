@@ -20,14 +20,16 @@ import { World as Clock } from '../../sim/simulator.ts'
 /** Maximum number of wake-ups at the same instant. Exceeding it is treated as an endless loop. */
 const WAKES_AT_ONCE_MAX = 4
 
-export interface Weather {
+export interface PathConditions {
   readonly delayMs: number
   readonly jitterMs: number
+  /** The probability that a frame is lost. */
   readonly loss: number
+  /** The probability that a frame is duplicated. */
   readonly repeat: number
 }
 
-export const FAIR: Weather = { delayMs: 20, jitterMs: 0, loss: 0, repeat: 0 }
+export const GOOD_PATH: PathConditions = { delayMs: 20, jitterMs: 0, loss: 0, repeat: 0 }
 
 export interface Delivered {
   readonly lane: Lane
@@ -35,12 +37,13 @@ export interface Delivered {
   readonly via: PathName
 }
 
-export interface Upper {
+export interface UpperProtocol {
   readonly lane: Lane
   deliver(data: Uint8Array): void
   settled(token: number, outcome: string): void
 }
 
+/** One end of the link: its machine, and a record of everything that the machine has done. */
 export class Side {
   machine: LinkMachine
   health: PathHealth | undefined
@@ -60,7 +63,7 @@ export class Side {
    */
   holding: { lane: Lane; bytes: number }[] | undefined
   /** An optional protocol that runs on top of this link and receives all messages on one lane. */
-  upper: Upper | undefined
+  upper: UpperProtocol | undefined
   #wakes = 0
   #wokenAtMs = 0
 
@@ -69,15 +72,15 @@ export class Side {
   }
 
   /** Simulates a page reload, which replaces the machine but keeps the recorded messages. */
-  begins(epoch: number): void {
+  restarts(epoch: number): void {
     this.machine = new LinkMachine(epoch)
   }
 
   texts(lane: Lane): string[] {
-    return this.delivered.filter((each) => each.lane === lane).map(({ text }) => text)
+    return this.delivered.filter((message) => message.lane === lane).map(({ text }) => text)
   }
 
-  woken(nowMs: number): void {
+  countWake(nowMs: number): void {
     this.#wakes = nowMs === this.#wokenAtMs ? this.#wakes + 1 : 1
     this.#wokenAtMs = nowMs
 
@@ -91,7 +94,7 @@ export class World {
   readonly a = new Side(100)
   readonly b = new Side(200)
   readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
-  weather: Record<PathName, Weather> = { relay: FAIR, webrtc: FAIR }
+  conditions: Record<PathName, PathConditions> = { relay: GOOD_PATH, webrtc: GOOD_PATH }
   cents: Record<PathName, number> = { webrtc: 0, relay: RELAY_CENTS }
   readonly settings: { redundancy?: 'auto' | 'off'; repeater?: () => Repeater } = {}
   /** Called for each frame before it is sent. Return false to drop the frame. */
@@ -123,10 +126,10 @@ export class World {
 
     for (const side of [this.a, this.b]) {
       if (path === 'relay') {
-        this.give(side, { kind: 'pathUp', path })
+        this.dispatch(side, { kind: 'pathUp', path })
       } else {
         side.health = new PathHealth(() => this.cents, this.settings)
-        this.give(side, { kind: 'pathUp', path, health: side.health })
+        this.dispatch(side, { kind: 'pathUp', path, health: side.health })
       }
     }
   }
@@ -141,7 +144,7 @@ export class World {
     this.#breaks[path]++
 
     for (const side of [this.a, this.b]) {
-      this.give(side, { kind: 'pathDown', path })
+      this.dispatch(side, { kind: 'pathDown', path })
     }
   }
 
@@ -153,7 +156,7 @@ export class World {
     const token = ++this.#tokens
     const { lane = 'control', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
-    this.give(from, { kind: 'send', token, lane, data, priority, deadlineMs: this.nowMs + ttlMs })
+    this.dispatch(from, { kind: 'send', token, lane, data, priority, deadlineMs: this.nowMs + ttlMs })
 
     return token
   }
@@ -162,7 +165,7 @@ export class World {
    * Processes an input as a host would, queueing any inputs that its effects cause until all those
    * effects are done.
    */
-  give(side: Side, input: LinkInput): void {
+  dispatch(side: Side, input: LinkInput): void {
     side.inputs.push(input)
 
     if (side.inputs.length > 1) {
@@ -178,17 +181,22 @@ export class World {
     }
   }
 
+  /** Advances the time, delivering frames and waking the machines as they become due. */
   after(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (;;) {
+
+    while (true) {
       const wakeAtMs = Math.min(
-        ...[this.a, this.b].map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY),
+        this.a.machine.wakeAtMs ?? Number.POSITIVE_INFINITY,
+        this.b.machine.wakeAtMs ?? Number.POSITIVE_INFINITY,
       )
       if (Number.isNaN(wakeAtMs)) {
         throw new Error('wakeAtMs is NaN')
       }
 
-      if (this.#clock.step(Math.min(untilMs, Math.max(this.nowMs, wakeAtMs)))) {
+      // Frames that arrive before the next wake-up are delivered first.
+      const stepUntilMs = Math.min(untilMs, Math.max(this.nowMs, wakeAtMs))
+      if (this.#clock.step(stepUntilMs)) {
         continue
       }
 
@@ -203,7 +211,7 @@ export class World {
   consumesAll(side: Side): void {
     const held = side.holding?.splice(0) ?? []
     for (const { lane, bytes } of held) {
-      this.give(side, { kind: 'consumed', lane, bytes })
+      this.dispatch(side, { kind: 'consumed', lane, bytes })
     }
   }
 
@@ -214,8 +222,8 @@ export class World {
         continue
       }
 
-      side.woken(this.nowMs)
-      this.give(side, { kind: 'wake' })
+      side.countWake(this.nowMs)
+      this.dispatch(side, { kind: 'wake' })
     }
   }
 
@@ -228,7 +236,7 @@ export class World {
         const { lane, data, via } = effect
         if (side.upper?.lane === lane) {
           side.upper.deliver(data)
-          return this.give(side, { kind: 'consumed', lane, bytes: data.length })
+          return this.dispatch(side, { kind: 'consumed', lane, bytes: data.length })
         }
 
         const text = new TextDecoder().decode(data).replace(/\.+$/, '')
@@ -237,7 +245,7 @@ export class World {
         if (side.holding !== undefined) {
           side.holding.push({ lane, bytes: data.length })
         } else {
-          this.give(side, { kind: 'consumed', lane, bytes: data.length })
+          this.dispatch(side, { kind: 'consumed', lane, bytes: data.length })
         }
 
         return
@@ -290,16 +298,19 @@ export class World {
       return
     }
 
-    const { delayMs, jitterMs, loss, repeat } = this.weather[path]
+    const { delayMs, jitterMs, loss, repeat } = this.conditions[path]
+
+    // The frame is always sent once, and sometimes a second time.
     for (const chance of [1, repeat]) {
       if (this.#random() >= chance || this.#random() < loss) {
         continue
       }
 
-      const [breaks, copy] = [this.#breaks[path], encode(frame)]
+      const breaks = this.#breaks[path]
+      const copy = encode(frame)
       this.#clock.after(delayMs + this.#random() * jitterMs, () => {
         if (breaks === this.#breaks[path]) {
-          this.give(this.other(from), { kind: 'frame', path, bytes: copy })
+          this.dispatch(this.other(from), { kind: 'frame', path, bytes: copy })
         }
       })
     }

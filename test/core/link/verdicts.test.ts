@@ -17,11 +17,11 @@ class Pair {
 
   constructor() {
     for (const machine of [this.sender, this.receiver]) {
-      this.give(machine, { kind: 'pathUp', path: 'relay' })
+      this.dispatch(machine, { kind: 'pathUp', path: 'relay' })
     }
   }
 
-  give(machine: LinkMachine, input: LinkInput): void {
+  dispatch(machine: LinkMachine, input: LinkInput): void {
     for (const effect of machine.receive(input, this.#nowMs)) {
       if (effect.kind === 'deliver') {
         this.tickets.push(effect.ticket)
@@ -39,7 +39,7 @@ class Pair {
         continue
       }
 
-      this.give(machine === this.sender ? this.receiver : this.sender, {
+      this.dispatch(machine === this.sender ? this.receiver : this.sender, {
         kind: 'frame',
         path: 'relay',
         bytes: concat(effect.frame),
@@ -48,7 +48,7 @@ class Pair {
   }
 
   send(token: number, lane: Lane = 'control', bytes = 1): void {
-    this.give(this.sender, {
+    this.dispatch(this.sender, {
       kind: 'send',
       token,
       lane,
@@ -58,7 +58,7 @@ class Pair {
   }
 
   decide(index: number, rejection?: 'invalid'): void {
-    this.give(this.receiver, { kind: 'verdict', ticket: this.tickets[index]!, rejection })
+    this.dispatch(this.receiver, { kind: 'verdict', ticket: this.tickets[index]!, rejection })
   }
 
   replaceReceiver(): void {
@@ -66,14 +66,14 @@ class Pair {
       needsVerdicts: true,
       resumeAt: this.receiver.readPosition,
     })
-    this.give(this.receiver, { kind: 'pathUp', path: 'relay' })
+    this.dispatch(this.receiver, { kind: 'pathUp', path: 'relay' })
     this.losesAcknowledgements = false
   }
 
   after(ms: number): void {
     for (const untilMs = this.#nowMs + ms; this.#nowMs < untilMs; this.#nowMs += 100) {
       for (const machine of [this.sender, this.receiver]) {
-        this.give(machine, { kind: 'wake' })
+        this.dispatch(machine, { kind: 'wake' })
       }
     }
   }

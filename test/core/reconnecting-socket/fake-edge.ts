@@ -20,15 +20,15 @@ type CommonEffect =
   | { readonly kind: 'passRenewed'; readonly pass: string }
   | { readonly kind: 'openSocket'; readonly socket: number; readonly pass: string }
 
-interface KeepsSocket<Input, Effect> extends Machine<CommonInput | Input, CommonEffect | Effect> {
+interface SocketMachine<Input, Effect> extends Machine<CommonInput | Input, CommonEffect | Effect> {
   readonly state: string
 }
 
-export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, Input, Effect> {
-  readonly machine: Kept
+export abstract class SocketScenario<Owner extends SocketMachine<Input, Effect>, Input, Effect> {
+  readonly machine: Owner
   nowMs = START_MS
   /** All events so far, as short strings that tests can compare. */
-  readonly told: string[] = []
+  readonly events: string[] = []
   readonly texts: string[] = []
   /**
    * Messages that the machine sent instead of a ping. The simulated edge echoes them unless the
@@ -44,35 +44,35 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   renewAtMs = Number.POSITIVE_INFINITY
   readonly shown: string[] = []
 
-  constructor(machine: Kept) {
+  constructor(machine: Owner) {
     this.machine = machine
   }
 
   /** Called for each effect, before the common handling. */
-  protected abstract hear(effect: CommonEffect | Effect): void
+  protected abstract onEffect(effect: CommonEffect | Effect): void
 
   get socket(): number {
     return this.opened.at(-1) ?? 0
   }
 
   starts(): this {
-    return this.give({ kind: 'start' })
+    return this.dispatch({ kind: 'start' })
   }
 
   sends(bytes: Uint8Array): this {
-    return this.give({ kind: 'socketMessage', socket: this.socket, bytes })
+    return this.dispatch({ kind: 'socketMessage', socket: this.socket, bytes })
   }
 
   closes(code = 1006): this {
-    return this.give({ kind: 'socketClosed', socket: this.socket, code })
+    return this.dispatch({ kind: 'socketClosed', socket: this.socket, code })
   }
 
   /** Advances the time. Pings are answered unless the connection is dead. */
-  after(ms: number, line: 'alive' | 'dead' = 'alive'): this {
+  after(ms: number, connection: 'alive' | 'dead' = 'alive'): this {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
       for (const bytes of this.echoes.splice(0)) {
-        if (line === 'alive') {
+        if (connection === 'alive') {
           this.sends(bytes)
         }
       }
@@ -98,10 +98,10 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
 
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
       const pings = this.texts.length
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
 
-      if (line === 'alive' && this.texts.length > pings) {
-        this.give({ kind: 'socketText', socket: this.socket, text: 'pong' })
+      if (connection === 'alive' && this.texts.length > pings) {
+        this.dispatch({ kind: 'socketText', socket: this.socket, text: 'pong' })
       }
     }
 
@@ -109,29 +109,29 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
     return this
   }
 
-  give(input: CommonInput | Input): this {
+  dispatch(input: CommonInput | Input): this {
     for (const effect of this.machine.receive(input, this.nowMs)) {
-      this.hear(effect)
-      this.#keep(effect as CommonEffect)
+      this.onEffect(effect)
+      this.#performCommon(effect as CommonEffect)
     }
 
     return this
   }
 
-  #keep(effect: CommonEffect): void {
+  #performCommon(effect: CommonEffect): void {
     switch (effect.kind) {
       case 'obtainPass':
         this.passesWanted++
 
         if (this.passes === 'given') {
-          this.give({ kind: 'pass', pass: `pass ${this.passesWanted}`, renewAtMs: this.renewAtMs })
+          this.dispatch({ kind: 'pass', pass: `pass ${this.passesWanted}`, renewAtMs: this.renewAtMs })
         }
 
         return
 
       case 'passRefused':
       case 'passRenewed':
-        this.told.push(`${effect.kind} ${effect.pass}`)
+        this.events.push(`${effect.kind} ${effect.pass}`)
         return
 
       case 'openSocket':
@@ -149,7 +149,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
         return
 
       case 'interrupted':
-        this.told.push('interrupted')
+        this.events.push('interrupted')
     }
   }
 }

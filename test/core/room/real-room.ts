@@ -75,13 +75,13 @@ async function waitUntil(what: string, isDone: () => boolean): Promise<void> {
   }
 }
 
-interface Member {
+interface RealMember {
   readonly waypost: Waypost
   readonly room: Room<{ name: string; x: number }>
 }
 
 class RealRoom {
-  readonly members: Member[] = []
+  readonly members: RealMember[] = []
   missedEvents = 0
   #deliveries = 0
 
@@ -107,7 +107,7 @@ class RealRoom {
   }
 
   converge(): Promise<void> {
-    const seesEveryone = ({ room }: Member) =>
+    const seesEveryone = ({ room }: RealMember) =>
       room.state === 'connected' &&
       room.peers.length === this.members.length - 1 &&
       room.peers.every(({ state, presence }) => state === 'connected' && presence.name)
@@ -143,7 +143,7 @@ export async function measureRealRoom(
     await sleep(3_000)
 
     const handshakes = meter.total.handshakes - filled.handshakes
-    const bytes = meter.sockets.slice(earlierSockets).reduce((sum, each) => sum + each.bytes, 0)
+    const bytes = meter.sockets.slice(earlierSockets).reduce((sum, socket) => sum + socket.bytes, 0)
     check('a newcomer', { handshakes, bytes }, GOALS.newcomer(size))
 
     const beforeLeave = { ...meter.total }

@@ -7,18 +7,18 @@ import {
   STREAM_WINDOW_BYTES_MIN,
 } from '../../../protocol/core/streams/stream.ts'
 import { seeded } from '../link/simulation.ts'
-import { type Known, type Streamer, StreamsWorld } from './simulation.ts'
+import { type TrackedStream, type StreamsPeer, StreamsWorld } from './simulation.ts'
 
 let streams: StreamsWorld
-let a: Streamer
-let b: Streamer
+let a: StreamsPeer
+let b: StreamsPeer
 beforeEach(() => {
   streams = new StreamsWorld()
   ;({ a, b } = streams)
   streams.world.opens('relay')
 })
 
-const knows = (side: Streamer, id: number): Known => {
+const knows = (side: StreamsPeer, id: number): TrackedStream => {
   const known = side.known.get(id)
   if (known === undefined) {
     throw new Error(`${side.name} has no stream with id ${id}`)
@@ -26,7 +26,7 @@ const knows = (side: Streamer, id: number): Known => {
 
   return known
 }
-const opened = (side: Streamer): number => {
+const opened = (side: StreamsPeer): number => {
   const id = side.opens()
   if (id === undefined) {
     throw new Error('the machine refused to open a stream')
@@ -84,7 +84,7 @@ describe('a stream', () => {
 
     expect(a.sizes).toHaveLength(4)
     expect(a.machine.wakeAtMs).toBe(streams.world.nowMs + 1)
-    a.give({ kind: 'wake' })
+    a.dispatch({ kind: 'wake' })
     expect(a.machine.heldBytes(id).pending).toBe(0)
     expect(a.machine.wakeAtMs).toBeUndefined()
   })
@@ -127,7 +127,7 @@ describe('a stream', () => {
     a.resets(id, 42)
     b.writes(id, 50)
     streams.world.after(100)
-    expect(knows(b, id).in.failed[1]).toEqual({ why: 'reset', code: 42 })
+    expect(knows(b, id).in.readerFailure).toEqual({ why: 'reset', code: 42 })
     expect(knows(a, id).in.received).toBe(50)
     b.ends(id)
     streams.world.after(100)
@@ -140,7 +140,7 @@ describe('a stream', () => {
     streams.world.after(100)
     b.stops(id, 9)
     streams.world.after(100)
-    expect(knows(a, id).out.failed[0]).toEqual({ why: 'stop', code: 9 })
+    expect(knows(a, id).out.writerFailure).toEqual({ why: 'stop', code: 9 })
     expect(a.machine.heldBytes(id).pending).toBe(0)
     a.stops(id)
     b.resets(id)
@@ -166,7 +166,7 @@ describe('a stream', () => {
     const id = opened(a)
     a.writes(id, 50_000)
     streams.world.after(100)
-    expect(knows(a, id).out.failed[0]).toEqual({ why: 'refused', reason: 'unwanted' })
+    expect(knows(a, id).out.writerFailure).toEqual({ why: 'refused', reason: 'unwanted' })
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 })
@@ -267,17 +267,17 @@ describe('after a lost link', () => {
     expect(a.machine.openStreams).toBe(0)
 
     for (const id of [mine, theirs]) {
-      expect(knows(a, id).out.failed[0]).toEqual({ why: 'lost' })
+      expect(knows(a, id).out.writerFailure).toEqual({ why: 'lost' })
     }
 
-    expect(knows(a, ended).out.failed[0]).toEqual({ why: 'lost' })
+    expect(knows(a, ended).out.writerFailure).toEqual({ why: 'lost' })
     const fresh = opened(a)
     a.writes(fresh, 77)
     streams.world.opens('relay')
     streams.world.after(1_000)
 
     for (const id of [mine, ended, theirs]) {
-      expect(knows(b, id).out.failed[0]).toEqual({ why: 'lost' })
+      expect(knows(b, id).out.writerFailure).toEqual({ why: 'lost' })
     }
 
     expect(knows(b, fresh).in.received).toBe(77)
@@ -292,8 +292,8 @@ describe('after a lost link', () => {
     streams.world.after(30)
     const [ofMine, ofTheirs] = [knows(a, mine), knows(a, theirs)]
     streams.reloads()
-    expect(ofMine.out.failed[0]).toEqual({ why: 'lost' })
-    expect(ofTheirs.in.failed[1]).toEqual({ why: 'lost' })
+    expect(ofMine.out.writerFailure).toEqual({ why: 'lost' })
+    expect(ofTheirs.in.readerFailure).toEqual({ why: 'lost' })
     streams.world.after(3_000)
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
     const [again, back] = [opened(a), opened(b)]
@@ -310,7 +310,7 @@ describe('unreliable paths', () => {
     const rough = { delayMs: 30, jitterMs: 80, loss: 0.1, repeat: 0.1 }
     streams = new StreamsWorld(seeded(seed))
     ;({ a, b } = streams)
-    streams.world.weather = { relay: rough, webrtc: rough }
+    streams.world.conditions = { relay: rough, webrtc: rough }
     const id = opened(a)
     a.writes(id, 1_000_000)
     a.ends(id)

@@ -6,7 +6,7 @@
 import { expectReleased } from '../../support/released.ts'
 import { seeded } from '../link/simulation.ts'
 import { STREAMS } from '../resources.ts'
-import { type Half, type Streamer, StreamsWorld } from './simulation.ts'
+import { type Half, type StreamsPeer, StreamsWorld } from './simulation.ts'
 
 const STEPS = 60
 const STREAMS_AT_ONCE = 12
@@ -22,39 +22,41 @@ export function runSchedule(seed: number): void {
   const pick = <T>(list: readonly T[]): T | undefined => list[below(list.length)]
   const streams = new StreamsWorld(random)
   const { world, a, b } = streams
+
   const loss = pick([0, 0.05, 0.3]) ?? 0
-  const weather = { delayMs: below(300), jitterMs: below(200), loss, repeat: pick([0, 0.2]) ?? 0 }
-  world.weather = { relay: weather, webrtc: weather }
+  const conditions = { delayMs: below(300), jitterMs: below(200), loss, repeat: pick([0, 0.2]) ?? 0 }
+  world.conditions = { relay: conditions, webrtc: conditions }
   world.opens('relay')
 
   for (let step = 0; step < STEPS; step++) {
-    act(streams, pick([a, b]) ?? a, below, pick)
+    performRandomAction(streams, pick([a, b]) ?? a, below, pick)
   }
 
+  // End the faults, and let both sides read everything.
   for (const path of ['relay', 'webrtc'] as const) {
     world.breaks(path)
   }
 
-  world.weather = { relay: { ...weather, loss: 0 }, webrtc: { ...weather, loss: 0 } }
+  world.conditions = { relay: { ...conditions, loss: 0 }, webrtc: { ...conditions, loss: 0 } }
   world.opens('relay')
 
-  for (const each of [a, b]) {
-    each.reading = true
-    for (const id of each.known.keys()) {
-      each.reads(id)
+  for (const peer of [a, b]) {
+    peer.reading = true
+    for (const id of peer.known.keys()) {
+      peer.reads(id)
     }
   }
 
   world.after(SETTLING_MS)
 
   for (const [key, { halves }] of streams.ledger) {
-    for (const [at, half] of halves.entries()) {
-      check(`seed ${seed}: ${key} ${at}`, half, at === 0)
-    }
+    const [fromOpener, toOpener] = halves
+    checkHalf(`seed ${seed}: ${key} 0`, fromOpener, { openerWrites: true })
+    checkHalf(`seed ${seed}: ${key} 1`, toOpener, { openerWrites: false })
   }
 
-  const open = [a, b].map((each) =>
-    [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort(),
+  const open = [a, b].map((peer) =>
+    [...peer.known.keys()].filter((id) => peer.machine.isOpen(id)).sort(),
   )
   if (`${open[0]}` !== `${open[1]}`) {
     throw new Error(`seed ${seed}: the open streams differ: ${open.join(' and ')}`)
@@ -65,9 +67,9 @@ export function runSchedule(seed: number): void {
 
 /** Ends the streams that are still open, after which neither side may hold anything. */
 function finishAndCheckRelease({ world, a, b }: StreamsWorld, seed: number): void {
-  for (const streamer of [a, b]) {
-    for (const id of streamer.known.keys()) {
-      streamer.ends(id)
+  for (const peer of [a, b]) {
+    for (const id of peer.known.keys()) {
+      peer.ends(id)
     }
   }
 
@@ -78,45 +80,45 @@ function finishAndCheckRelease({ world, a, b }: StreamsWorld, seed: number): voi
   }
 }
 
-function act(
+function performRandomAction(
   streams: StreamsWorld,
-  who: Streamer,
+  actor: StreamsPeer,
   below: (limit: number) => number,
   pick: <T>(list: readonly T[]) => T | undefined,
 ): void {
   const { world } = streams
-  const id = pick([...who.known.keys()]) ?? -1
+  const id = pick([...actor.known.keys()]) ?? -1
   const path = below(2) === 0 ? 'relay' : 'webrtc'
-  const dice = below(100)
-  if (dice < 12) {
-    if (who.machine.openStreams < STREAMS_AT_ONCE) {
-      who.opens(`stream ${below(1_000)}`)
+  const percentile = below(100)
+  if (percentile < 12) {
+    if (actor.machine.openStreams < STREAMS_AT_ONCE) {
+      actor.opens(`stream ${below(1_000)}`)
     }
-  } else if (dice < 40) {
-    who.writes(id, below(10) === 0 ? below(100_000) : below(3_000))
-  } else if (dice < 46) {
-    who.ends(id)
-  } else if (dice < 48) {
-    who.resets(id, below(100))
-  } else if (dice < 50) {
-    who.stops(id, below(100))
-  } else if (dice < 54) {
-    who.reading = !who.reading
-    for (const each of who.known.keys()) {
-      who.reads(each, below(20_000))
+  } else if (percentile < 40) {
+    actor.writes(id, below(10) === 0 ? below(100_000) : below(3_000))
+  } else if (percentile < 46) {
+    actor.ends(id)
+  } else if (percentile < 48) {
+    actor.resets(id, below(100))
+  } else if (percentile < 50) {
+    actor.stops(id, below(100))
+  } else if (percentile < 54) {
+    actor.reading = !actor.reading
+    for (const stream of actor.known.keys()) {
+      actor.reads(stream, below(20_000))
     }
-  } else if (dice < 62) {
+  } else if (percentile < 62) {
     world.opens(path)
-  } else if (dice < 68) {
+  } else if (percentile < 68) {
     world.breaks(path)
-  } else if (dice < 97) {
+  } else if (percentile < 97) {
     world.after(pick([1, 20, 100, 700, 4_000]) ?? 0)
-  } else if (dice < 98) {
+  } else if (percentile < 98) {
     streams.reloads()
-  } else if (dice < 99) {
-    streams.forgets(who)
+  } else if (percentile < 99) {
+    streams.forgets(actor)
   } else {
-    streams.abandons(who)
+    streams.abandons(actor)
   }
 }
 
@@ -124,8 +126,8 @@ function act(
  * Asserts that the stream has completed or has ended on both sides. If the peer never saw the
  * stream, it only has to end at the opener.
  */
-function check(key: string, half: Half, opener: boolean): void {
-  const [writer, reader] = half.failed
+function checkHalf(key: string, half: Half, { openerWrites }: { openerWrites: boolean }): void {
+  const { writerFailure: writer, readerFailure: reader } = half
   const fail = (what: string) => {
     throw new Error(`${key}: ${what}: ${JSON.stringify(half)}`)
   }
@@ -144,16 +146,13 @@ function check(key: string, half: Half, opener: boolean): void {
     }
   }
 
-  if (writer !== undefined && reader === undefined && !half.sawEnd && (half.known || !opener)) {
+  const readerKnowsStream = half.known || !openerWrites
+  if (writer !== undefined && reader === undefined && !half.sawEnd && readerKnowsStream) {
     fail('the reader was not notified that the writer failed')
   }
 
-  if (
-    reader !== undefined &&
-    writer === undefined &&
-    !half.acknowledged &&
-    (half.known || opener)
-  ) {
+  const writerKnowsStream = half.known || openerWrites
+  if (reader !== undefined && writer === undefined && !half.acknowledged && writerKnowsStream) {
     fail('the writer was not notified that the reader failed')
   }
 }

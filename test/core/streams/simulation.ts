@@ -18,8 +18,8 @@ import { type Side, World } from '../link/simulation.ts'
  * Returns the byte at this position of a stream. A shift, a gap or a repetition shows up as a wrong
  * byte.
  */
-export function byteAt(salt: number, at: number): number {
-  return (Math.imul(at, 31) + (at >> 8) * 7 + salt) & 255
+export function byteAt(salt: number, offset: number): number {
+  return (Math.imul(offset, 31) + (offset >> 8) * 7 + salt) & 255
 }
 
 /** One direction ("half") of a stream, written by one side and read by the other. */
@@ -31,34 +31,38 @@ export interface Half {
   ended: boolean
   sawEnd: boolean
   acknowledged: boolean
+  /** True once the side that did not open the stream has learned of it. */
   known: boolean
-  /** The failures at the writer and at the reader. */
-  readonly failed: [writer: Failure | undefined, reader: Failure | undefined]
+  writerFailure: Failure | undefined
+  readerFailure: Failure | undefined
 }
 
-export interface Known {
+/** A stream as one side sees it. */
+export interface TrackedStream {
   readonly key: string
   readonly label: string
   /** The session of the peer that the stream belongs to. */
-  readonly life: number
+  readonly generation: number
   /** The half that this end writes, and the other half. */
   readonly out: Half
   readonly in: Half
   readonly drained: { count: number }
 }
 
-export class Streamer {
+/** One side's streams machine, and the application that uses it. */
+export class StreamsPeer {
   readonly name: string
   readonly side: Side
   machine: StreamsMachine
-  readonly known = new Map<number, Known>()
+  readonly known = new Map<number, TrackedStream>()
   readonly drops: DropReason[] = []
   readonly sizes: number[] = []
   reading = true
   refusing = false
   readonly #world: StreamsWorld
   readonly #inputs: StreamsInput[] = []
-  life = 0
+  /** Counts this side's sessions. A reload starts a new one. */
+  generation = 0
   readonly #even: boolean
   #unsettled = new Map<number, number>()
 
@@ -67,14 +71,16 @@ export class Streamer {
     this.name = name
     this.side = side
     this.#even = even
-    this.machine = this.#begin()
+    this.machine = this.#createMachine()
+
+    // Negative tokens tell the link simulation that a message belongs to the streams.
     side.upper = {
       lane: 'streams',
-      deliver: (message) => this.give({ kind: 'message', message: message.slice() }),
+      deliver: (message) => this.dispatch({ kind: 'message', message: message.slice() }),
       settled: (token, outcome) => {
         this.#unsettled.delete(-token)
         if (outcome === 'acknowledged') {
-          this.give({ kind: 'settled', token: -token })
+          this.dispatch({ kind: 'settled', token: -token })
         }
       },
     }
@@ -84,20 +90,21 @@ export class Streamer {
    * Simulates a page reload, after which the page knows no streams and both directions of all its
    * streams have failed.
    */
-  begins(): void {
+  restarts(): void {
     for (const { out, in: half } of this.known.values()) {
-      out.failed[0] ??= { why: 'lost' }
-      half.failed[1] ??= { why: 'lost' }
+      out.writerFailure ??= { why: 'lost' }
+      half.readerFailure ??= { why: 'lost' }
     }
 
     this.known.clear()
     this.#unsettled.clear()
-    this.machine = this.#begin()
+    this.machine = this.#createMachine()
   }
 
-  #begin(): StreamsMachine {
-    this.life++
-    return new StreamsMachine({ instance: this.life * 2 + (this.#even ? 0 : 1), even: this.#even })
+  #createMachine(): StreamsMachine {
+    this.generation++
+    const instance = this.generation * 2 + (this.#even ? 0 : 1)
+    return new StreamsMachine({ instance, even: this.#even })
   }
 
   opens(label = 'a label'): number | undefined {
@@ -106,65 +113,69 @@ export class Streamer {
       return undefined
     }
 
-    this.known.set(id, this.#world.entry(this, id, label))
-    this.give({ kind: 'open', stream: id, label })
+    this.known.set(id, this.#world.register(this, id, label))
+    this.dispatch({ kind: 'open', stream: id, label })
     return id
   }
 
   writes(id: number, bytes: number): void {
     const known = this.known.get(id)
-    if (known === undefined || known.out.ended || known.out.failed[0] !== undefined) {
+    if (known === undefined || known.out.ended || known.out.writerFailure !== undefined) {
       return
     }
 
     const { out } = known
     const data = Uint8Array.from({ length: bytes }, (_, i) => byteAt(out.salt, out.written + i))
     out.written += bytes
-    this.give({ kind: 'write', stream: id, bytes: data })
+    this.dispatch({ kind: 'write', stream: id, bytes: data })
   }
 
   ends(id: number): void {
     const out = this.known.get(id)?.out
-    if (out === undefined || out.failed[0] !== undefined) {
+    if (out === undefined || out.writerFailure !== undefined) {
       return
     }
 
     out.ended = true
-    this.give({ kind: 'end', stream: id })
+    this.dispatch({ kind: 'end', stream: id })
   }
 
   resets(id: number, code = 7): void {
     const out = this.known.get(id)?.out
-    if (out === undefined || out.failed[0] !== undefined) {
+    if (out === undefined || out.writerFailure !== undefined) {
       return
     }
 
-    out.failed[0] = { why: 'reset', code }
-    this.give({ kind: 'reset', stream: id, code })
+    out.writerFailure = { why: 'reset', code }
+    this.dispatch({ kind: 'reset', stream: id, code })
   }
 
   stops(id: number, code = 8): void {
     const half = this.known.get(id)?.in
-    if (half === undefined || half.failed[1] !== undefined) {
+    if (half === undefined || half.readerFailure !== undefined) {
       return
     }
 
-    half.failed[1] = { why: 'stop', code }
-    this.give({ kind: 'stop', stream: id, code })
+    half.readerFailure = { why: 'stop', code }
+    this.dispatch({ kind: 'stop', stream: id, code })
   }
 
-  reads(id: number, most = Number.POSITIVE_INFINITY): void {
+  reads(id: number, bytesMax = Number.POSITIVE_INFINITY): void {
     const half = this.known.get(id)?.in
-    const bytes = half === undefined ? 0 : Math.min(most, half.received - half.read)
-    if (half === undefined || bytes === 0 || half.failed[1] !== undefined) {
+    if (half === undefined || half.readerFailure !== undefined) {
+      return
+    }
+
+    const bytes = Math.min(bytesMax, half.received - half.read)
+    if (bytes === 0) {
       return
     }
 
     half.read += bytes
-    this.give({ kind: 'read', stream: id, bytes })
+    this.dispatch({ kind: 'read', stream: id, bytes })
   }
 
-  give(input: StreamsInput): void {
+  dispatch(input: StreamsInput): void {
     this.#inputs.push(input)
 
     if (this.#inputs.length > 1) {
@@ -193,7 +204,7 @@ export class Streamer {
         }
 
         const deadlineMs = Number.POSITIVE_INFINITY
-        return this.#world.world.give(this.side, {
+        return this.#world.world.dispatch(this.side, {
           kind: 'send',
           token: -token,
           lane: 'streams',
@@ -203,16 +214,16 @@ export class Streamer {
       }
 
       case 'opened':
-        if (this.#lives(effect.stream)) {
+        if (this.#isOfCurrentSession(effect.stream)) {
           throw new Error(`${effect.stream} was opened twice`)
         }
 
         if (this.refusing) {
-          return this.give({ kind: 'refuse', stream: effect.stream, reason: 'unwanted' })
+          return this.dispatch({ kind: 'refuse', stream: effect.stream, reason: 'unwanted' })
         }
 
-        this.known.set(effect.stream, this.#world.entryOfOther(this, effect.stream, effect.label))
-        return this.give({ kind: 'accept', stream: effect.stream })
+        this.known.set(effect.stream, this.#world.mirror(this, effect.stream, effect.label))
+        return this.dispatch({ kind: 'accept', stream: effect.stream })
 
       case 'accepted':
         return
@@ -222,7 +233,7 @@ export class Streamer {
         return
 
       default:
-        return this.#heard(effect)
+        return this.#checkEffect(effect)
     }
   }
 
@@ -230,12 +241,12 @@ export class Streamer {
    * Returns true if the stream belongs to the current session of the peer. A reloaded peer reuses
    * stream ids.
    */
-  #lives(id: number): boolean {
+  #isOfCurrentSession(id: number): boolean {
     const known = this.known.get(id)
-    return known?.life === this.#world.other(this).life
+    return known?.generation === this.#world.other(this).generation
   }
 
-  #heard(effect: Extract<StreamsEffect, { readonly stream: number }>): void {
+  #checkEffect(effect: Extract<StreamsEffect, { readonly stream: number }>): void {
     const known = this.known.get(effect.stream)
     if (known === undefined) {
       throw new Error(`${effect.kind} for unknown stream ${effect.stream}`)
@@ -244,7 +255,7 @@ export class Streamer {
     const { out, in: half } = known
     switch (effect.kind) {
       case 'data': {
-        if (half.sawEnd || half.failed[1] !== undefined) {
+        if (half.sawEnd || half.readerFailure !== undefined) {
           throw new Error('data after the end')
         }
 
@@ -272,7 +283,7 @@ export class Streamer {
       }
 
       case 'ended':
-        if (half.sawEnd || half.failed[1]) {
+        if (half.sawEnd || half.readerFailure) {
           throw new Error('the stream ended twice')
         }
 
@@ -284,11 +295,11 @@ export class Streamer {
         return
 
       case 'acknowledged':
-        if (!half || out.acknowledged || !out.ended) {
+        if (out.acknowledged || !out.ended) {
           throw new Error('the end was acknowledged twice, or before it was sent')
         }
 
-        if (out.failed[0] !== undefined) {
+        if (out.writerFailure !== undefined) {
           throw new Error('a failed stream was acknowledged')
         }
 
@@ -305,11 +316,11 @@ export class Streamer {
 
       case 'failed':
         if (effect.half !== 'receiving' && !out.acknowledged) {
-          out.failed[0] ??= effect.failure
+          out.writerFailure ??= effect.failure
         }
 
         if (effect.half !== 'sending' && !half.sawEnd) {
-          half.failed[1] ??= effect.failure
+          half.readerFailure ??= effect.failure
         }
 
         return
@@ -322,8 +333,8 @@ export class Streamer {
 
 export class StreamsWorld {
   readonly world: World
-  readonly a: Streamer
-  readonly b: Streamer
+  readonly a: StreamsPeer
+  readonly b: StreamsPeer
   /**
    * Every stream that was ever opened, with both directions. The direction that the opener writes
    * comes first.
@@ -334,12 +345,12 @@ export class StreamsWorld {
 
   constructor(random?: () => number) {
     this.world = new World(random)
-    this.a = new Streamer(this, 'a', this.world.a, true)
-    this.b = new Streamer(this, 'b', this.world.b, false)
+    this.a = new StreamsPeer(this, 'a', this.world.a, true)
+    this.b = new StreamsPeer(this, 'b', this.world.b, false)
   }
 
-  other(streamer: Streamer): Streamer {
-    return streamer === this.a ? this.b : this.a
+  other(peer: StreamsPeer): StreamsPeer {
+    return peer === this.a ? this.b : this.a
   }
 
   /** Reloads one page, so both sides get a new link. */
@@ -349,9 +360,9 @@ export class StreamsWorld {
       this.world.breaks(path)
     }
 
-    for (const streamer of [this.a, this.b]) {
-      streamer.side.begins(++this.#epochs)
-      streamer.begins()
+    for (const peer of [this.a, this.b]) {
+      peer.side.restarts(++this.#epochs)
+      peer.restarts()
     }
 
     for (const path of up) {
@@ -360,33 +371,33 @@ export class StreamsWorld {
   }
 
   /**
-   * Makes both sides abandon the link, and makes `streamer` also delete it. After reconnecting,
-   * `streamer` has a new link, which the other side does not know.
+   * Makes both sides abandon the link, and makes `peer` also delete it. After reconnecting,
+   * `peer` has a new link, which the other side does not know.
    */
-  forgets(streamer: Streamer): void {
-    this.abandons(streamer)
-    this.abandons(this.other(streamer))
+  forgets(peer: StreamsPeer): void {
+    this.abandons(peer)
+    this.abandons(this.other(peer))
 
     const up = (['relay', 'webrtc'] as const).filter((path) => this.world.up[path])
     for (const path of up) {
       this.world.breaks(path)
     }
 
-    streamer.side.begins(++this.#epochs)
-    streamer.begins()
+    peer.side.restarts(++this.#epochs)
+    peer.restarts()
 
     for (const path of up) {
       this.world.opens(path)
     }
   }
 
-  abandons(streamer: Streamer): void {
-    this.world.give(streamer.side, { kind: 'abandon' })
-    streamer.give({ kind: 'abandoned' })
+  abandons(peer: StreamsPeer): void {
+    this.world.dispatch(peer.side, { kind: 'abandon' })
+    peer.dispatch({ kind: 'abandoned' })
   }
 
-  entry(by: Streamer, id: number, label: string): Known {
-    const key = `${by.name} ${id} ${++this.#opened}`
+  register(opener: StreamsPeer, id: number, label: string): TrackedStream {
+    const key = `${opener.name} ${id} ${++this.#opened}`
     const half = (salt: number): Half => ({
       salt,
       written: 0,
@@ -396,7 +407,8 @@ export class StreamsWorld {
       sawEnd: false,
       acknowledged: false,
       known: false,
-      failed: [undefined, undefined],
+      writerFailure: undefined,
+      readerFailure: undefined,
     })
 
     const halves: [Half, Half] = [half(this.#opened * 3), half(this.#opened * 3 + 1)]
@@ -404,7 +416,7 @@ export class StreamsWorld {
     return {
       key,
       label,
-      life: this.other(by).life,
+      generation: this.other(opener).generation,
       out: halves[0],
       in: halves[1],
       drained: { count: 0 },
@@ -412,14 +424,16 @@ export class StreamsWorld {
   }
 
   /** Returns the same stream, as the other side sees it. */
-  entryOfOther(at: Streamer, id: number, label: string): Known {
-    const theirs = this.other(at).known.get(id)
+  mirror(receiver: StreamsPeer, id: number, label: string): TrackedStream {
+    const theirs = this.other(receiver).known.get(id)
     if (theirs === undefined || theirs.label !== label) {
       throw new Error(`unexpected stream ${id} '${label}'`)
     }
 
-    const { life } = this.other(at)
-    theirs.in.known = theirs.out.known = true
-    return { key: theirs.key, label, life, out: theirs.in, in: theirs.out, drained: { count: 0 } }
+    const { generation } = this.other(receiver)
+    theirs.in.known = true
+    theirs.out.known = true
+
+    return { key: theirs.key, label, generation, out: theirs.in, in: theirs.out, drained: { count: 0 } }
   }
 }

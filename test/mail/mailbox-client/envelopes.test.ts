@@ -22,7 +22,7 @@ const reopened = (scene: Scene) => {
 }
 const upTo = (count: number, from = 1) => Array.from({ length: count }, (_, i) => from + i)
 const dropped = (scene: Scene, reason: string) =>
-  scene.told.filter((each) => each === `drop ${reason}`).length
+  scene.events.filter((each) => each === `drop ${reason}`).length
 
 describe('a mailbox client that receives envelopes', () => {
   it('delivers the envelopes of one WebSocket message together', () => {
@@ -57,15 +57,15 @@ describe('a mailbox client that receives envelopes', () => {
 describe('a mailbox client that acknowledges envelopes', () => {
   it('sends all acknowledgements from one turn of the event loop in one frame', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3))
-    scene.give({ kind: 'ack', ids: [idOf(2)] }).give({ kind: 'ack', ids: [idOf(1), idOf(3)] })
+    scene.dispatch({ kind: 'ack', ids: [idOf(2)] }).dispatch({ kind: 'ack', ids: [idOf(1), idOf(3)] })
     expect(scene.acked).toEqual([])
-    scene.give({ kind: 'endOfTurn' }).give({ kind: 'endOfTurn' })
+    scene.dispatch({ kind: 'endOfTurn' }).dispatch({ kind: 'endOfTurn' })
     expect([scene.acked, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
   })
 
   it('acknowledges each id once, including the ids of envelopes that it never received', () => {
     const scene = ownerSocket().says(envelopeFrame(1))
-    scene.give({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).give({ kind: 'endOfTurn' })
+    scene.dispatch({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).dispatch({ kind: 'endOfTurn' })
     expect(scene.acked).toEqual([[1, 9]])
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([0, 0])
   })
@@ -73,8 +73,8 @@ describe('a mailbox client that acknowledges envelopes', () => {
   it('splits acknowledgements that do not fit in one frame', () => {
     const numbers = upTo(2 * MAILBOX_ACK_IDS_MAX + 5)
     const scene = ownerSocket()
-      .give({ kind: 'ack', ids: numbers.map(idOf) })
-      .give({ kind: 'endOfTurn' })
+      .dispatch({ kind: 'ack', ids: numbers.map(idOf) })
+      .dispatch({ kind: 'endOfTurn' })
     expect(scene.acked.map((each) => each.length)).toEqual([
       MAILBOX_ACK_IDS_MAX,
       MAILBOX_ACK_IDS_MAX,
@@ -166,7 +166,7 @@ describe('a mailbox client that is flooded with envelopes', () => {
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])
     scene.takes(4)
-    expect([scene.acked, scene.closed, scene.told.at(-1)]).toEqual([
+    expect([scene.acked, scene.closed, scene.events.at(-1)]).toEqual([
       [[1, 2, 3], [4]],
       [1],
       'interrupted',

@@ -13,7 +13,7 @@ import {
   type MailFrame,
 } from '../../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
-import { KeptSocketScene } from '../../core/reconnecting-socket/fake-edge.ts'
+import { SocketScenario } from '../../core/reconnecting-socket/fake-edge.ts'
 import { decodeMail } from '../wire/decode.ts'
 import type { MailboxClientConfig, MailboxClientEffect, MailboxClientInput } from './host.ts'
 import { MailboxClientMachine } from './host.ts'
@@ -45,7 +45,7 @@ export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {
   }
 }
 
-export class Scene extends KeptSocketScene<
+export class Scene extends SocketScenario<
   MailboxClientMachine,
   MailboxClientInput,
   MailboxClientEffect
@@ -95,13 +95,13 @@ export class Scene extends KeptSocketScene<
   /** Acknowledges the envelopes in a single turn of the event loop. */
   takes(...numbers: number[]): this {
     for (const number of numbers) {
-      this.give({ kind: 'ack', ids: [idOf(number)] })
+      this.dispatch({ kind: 'ack', ids: [idOf(number)] })
     }
 
-    return this.give({ kind: 'endOfTurn' })
+    return this.dispatch({ kind: 'endOfTurn' })
   }
 
-  protected override hear(effect: MailboxClientEffect): void {
+  protected override onEffect(effect: MailboxClientEffect): void {
     if (this.#ended) {
       throw new Error(`the machine emitted ${effect.kind} after it had ended`)
     }
@@ -134,7 +134,7 @@ export class Scene extends KeptSocketScene<
   }
 
   #tell(what: string): void {
-    this.told.push(what)
+    this.events.push(what)
   }
 
   #said(socket: number, message: Uint8Array): void {

@@ -35,9 +35,9 @@ describe('a mailbox socket that is opening', () => {
       cursor: new Uint8Array(),
     })
 
-    expect([scene.machine.state, scene.told]).toEqual(['connecting', []])
+    expect([scene.machine.state, scene.events]).toEqual(['connecting', []])
     scene.isReady()
-    expect([scene.machine.state, scene.told]).toEqual(['joined', ['ready 3 50']])
+    expect([scene.machine.state, scene.events]).toEqual(['joined', ['ready 3 50']])
   })
 
   it('announces a custom receive window if one is configured', () => {
@@ -72,11 +72,11 @@ describe('a mailbox socket that the edge refuses', () => {
   ] as const)('does not reconnect after the refusal %s', (refusal) => {
     for (const scene of [new Scene().starts(), ownerSocket()]) {
       scene.closes(codeOf(refusal))
-      expect([scene.told.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
+      expect([scene.events.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
       expect(scene.machine.wakeAtMs).toBeUndefined()
       scene
-        .give({ kind: 'networkChanged' })
-        .give({ kind: 'suspected' })
+        .dispatch({ kind: 'networkChanged' })
+        .dispatch({ kind: 'suspected' })
         .starts()
         .takes(1)
         .after(HOUR_MS)
@@ -89,7 +89,7 @@ describe('a mailbox socket that the edge refuses', () => {
     'reconnects after the refusal %s',
     (refusal) => {
       const scene = ownerSocket().closes(codeOf(refusal)).after(RECONNECT_BASE_MS)
-      expect([scene.told, scene.opened]).toEqual([
+      expect([scene.events, scene.opened]).toEqual([
         ['ready 3 50', 'interrupted'],
         [1, 2],
       ])
@@ -122,9 +122,9 @@ describe('a mailbox socket that the edge refuses', () => {
   it('ignores events from a previous socket', () => {
     const scene = ownerSocket().closes().after(1_000).isReady()
     const late = encodeMail(envelopeFrame(1))
-    scene.give({ kind: 'socketMessage', socket: 1, bytes: late })
-    scene.give({ kind: 'socketClosed', socket: 1, code: codeOf('superseded') })
-    expect([scene.handed, scene.machine.state, scene.told.length]).toEqual([[], 'joined', 3])
+    scene.dispatch({ kind: 'socketMessage', socket: 1, bytes: late })
+    scene.dispatch({ kind: 'socketClosed', socket: 1, code: codeOf('superseded') })
+    expect([scene.handed, scene.machine.state, scene.events.length]).toEqual([[], 'joined', 3])
   })
 })
 
@@ -137,7 +137,7 @@ describe('an open mailbox socket', () => {
   })
 
   it('treats any message as a reply to its ping', () => {
-    const scene = ownerSocket().give({ kind: 'suspected' })
+    const scene = ownerSocket().dispatch({ kind: 'suspected' })
     expect(scene.texts).toEqual(['ping'])
     scene.says(envelopeFrame(1)).after(PONG_SUSPECT_MS)
     expect(scene.closed).toEqual([])
@@ -147,18 +147,18 @@ describe('an open mailbox socket', () => {
     'pings immediately, with a short timeout, after a %s event',
     (kind) => {
       const scene = ownerSocket()
-        .give({ kind })
+        .dispatch({ kind })
         .after(PONG_SUSPECT_MS - 1, 'dead')
       expect([scene.texts, scene.closed]).toEqual([['ping'], []])
       scene.after(1, 'dead')
-      expect([scene.closed, scene.told.at(-1)]).toEqual([[1], 'interrupted'])
+      expect([scene.closed, scene.events.at(-1)]).toEqual([[1], 'interrupted'])
     },
   )
 
   it('reconnects at once when the network changes', () => {
     const scene = ownerSocket().closes()
     expect(scene.opened).toEqual([1])
-    scene.give({ kind: 'networkChanged' })
+    scene.dispatch({ kind: 'networkChanged' })
     expect(scene.opened).toEqual([1, 2])
   })
 
@@ -176,25 +176,25 @@ describe('an open mailbox socket', () => {
     ]) {
       const sockets =
         scene.machine.state === 'connecting' || scene.machine.state === 'joined' ? [1] : []
-      scene.give({ kind: 'close' })
-      expect([scene.closed, scene.told.at(-1), scene.machine.wakeAtMs]).toEqual([
+      scene.dispatch({ kind: 'close' })
+      expect([scene.closed, scene.events.at(-1), scene.machine.wakeAtMs]).toEqual([
         sockets,
         'ended closed',
         undefined,
       ])
 
       scene
-        .give({ kind: 'close' })
-        .give({ kind: 'pass', pass: 'late', renewAtMs: 0 })
+        .dispatch({ kind: 'close' })
+        .dispatch({ kind: 'pass', pass: 'late', renewAtMs: 0 })
         .after(HOUR_MS)
-      expect(scene.told.filter((each) => each === 'ended closed').length).toBe(1)
+      expect(scene.events.filter((each) => each === 'ended closed').length).toBe(1)
     }
   })
 })
 
 describe('a mailbox client that receives messages', () => {
   it('reports how many prekeys the mailbox has left', () => {
-    expect(ownerSocket().says({ kind: 'prekeysLeft', left: 7 }).told.at(-1)).toBe('prekeysLeft 7')
+    expect(ownerSocket().says({ kind: 'prekeysLeft', left: 7 }).events.at(-1)).toBe('prekeysLeft 7')
   })
 
   const never: readonly MailFrame[] = [
@@ -205,14 +205,14 @@ describe('a mailbox client that receives messages', () => {
 
   it.each(never)('drops and counts an unexpected frame: $kind', (frame) => {
     const scene = ownerSocket().says(frame)
-    expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
+    expect([scene.events, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
   })
 
   it.each([envelopeFrame(1), { kind: 'prekeysLeft', left: 1 } as const])(
     'drops and counts a frame that arrives before `ready`: $kind',
     (frame) => {
       const scene = new Scene().starts().says(frame)
-      expect([scene.told, scene.handed, scene.machine.state]).toEqual([
+      expect([scene.events, scene.handed, scene.machine.state]).toEqual([
         ['drop unexpected'],
         [],
         'connecting',
@@ -224,7 +224,7 @@ describe('a mailbox client that receives messages', () => {
     const scene = ownerSocket()
     scene.sends(encode({ kind: 'left', position: 1, address: 1, reason: 'closed' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
-    expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
+    expect([scene.events, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
   })
 
   it.each([
@@ -234,7 +234,7 @@ describe('a mailbox client that receives messages', () => {
     ['a truncated envelope', encodeMail(envelopeFrame(1)).subarray(0, 12)],
     ['ready, cut short', encodeMail(READY).subarray(0, 5)],
   ])('counts a malformed message (%s)', (_, bytes) => {
-    expect(ownerSocket().sends(bytes).told.at(-1)).toBe('drop malformed')
+    expect(ownerSocket().sends(bytes).events.at(-1)).toBe('drop malformed')
     expect(new Scene().starts().sends(bytes).machine.state).toBe('connecting')
   })
 
@@ -242,12 +242,12 @@ describe('a mailbox client that receives messages', () => {
     const room =
       MAILBOX_FRAME_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
     const scene = ownerSocket().says(envelopeFrame(1, { envelope: new Uint8Array(room + 1) }))
-    expect([scene.told.at(-1), scene.handed]).toEqual(['drop too-large', []])
+    expect([scene.events.at(-1), scene.handed]).toEqual(['drop too-large', []])
     expect(scene.says(envelopeFrame(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])
   })
 
   it('accepts `ready` and envelopes in one message', () => {
     const scene = new Scene().starts().saysTogether(READY, envelopeFrame(1), envelopeFrame(2))
-    expect([scene.told, scene.handed]).toEqual([['ready 3 50'], [[1, 2]]])
+    expect([scene.events, scene.handed]).toEqual([['ready 3 50'], [[1, 2]]])
   })
 })

@@ -71,7 +71,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   ),
   weighted(
     1,
-    always((world) => world.give({ kind: 'networkChanged' })),
+    always((world) => world.dispatch({ kind: 'networkChanged' })),
   ),
   weighted(
     2,

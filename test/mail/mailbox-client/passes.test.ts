@@ -26,17 +26,17 @@ describe('the pass of a mailbox client', () => {
   it('is awaited before the socket opens, however long that takes', () => {
     const scene = awaiting().after(3_600_000)
     expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
-    scene.give({ kind: 'pass', pass: 'mine', renewAtMs: Number.POSITIVE_INFINITY }).isReady()
-    expect([scene.shown, scene.told]).toEqual([['mine'], ['ready 3 50']])
+    scene.dispatch({ kind: 'pass', pass: 'mine', renewAtMs: Number.POSITIVE_INFINITY }).isReady()
+    expect([scene.shown, scene.events]).toEqual([['mine'], ['ready 3 50']])
   })
 
   it('is requested again after a temporary failure, but not after a permanent one', () => {
-    const scene = awaiting().give({ kind: 'noPass', isPermanent: false })
-    expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
+    const scene = awaiting().dispatch({ kind: 'noPass', isPermanent: false })
+    expect([scene.events, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
     expect(scene.passesWanted).toBe(2)
-    scene.give({ kind: 'noPass', isPermanent: true })
-    expect([scene.told, scene.machine.wakeAtMs]).toEqual([
+    scene.dispatch({ kind: 'noPass', isPermanent: true })
+    expect([scene.events, scene.machine.wakeAtMs]).toEqual([
       ['interrupted', 'ended no-pass'],
       undefined,
     ])
@@ -46,7 +46,7 @@ describe('the pass of a mailbox client', () => {
     'is replaced after the refusal %s',
     (refusal) => {
       const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
-      expect(scene.told).toEqual(['passRefused pass 1'])
+      expect(scene.events).toEqual(['passRefused pass 1'])
       expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
     },
   )
@@ -76,7 +76,7 @@ describe('the pass of a mailbox client', () => {
 
     expect(scene.machine.state).toBe('connecting')
     refused()
-    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([
+    expect([scene.machine.state, scene.events.includes('ended pass-refused')]).toEqual([
       state,
       !wasReady,
     ])
@@ -98,8 +98,8 @@ describe('a mailbox pass', () => {
     scene.after(PASS_RENEWAL_RETRY_MS)
     expect(scene.passWanted).toBe(2)
     scene.sends(encode({ kind: 'pass', pass: 'next' }))
-    expect(scene.told.at(-1)).toBe('passRenewed next')
-    scene.give({ kind: 'pass', pass: 'next', renewAtMs: scene.nowMs + 500_000 }).after(499_999)
+    expect(scene.events.at(-1)).toBe('passRenewed next')
+    scene.dispatch({ kind: 'pass', pass: 'next', renewAtMs: scene.nowMs + 500_000 }).after(499_999)
     expect(scene.passWanted).toBe(2)
     scene.after(1)
     expect(scene.passWanted).toBe(3)

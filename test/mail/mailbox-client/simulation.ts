@@ -95,7 +95,7 @@ export class World {
   constructor(random: () => number) {
     this.ownerSocket = new MailboxClientMachine({ random, window: WINDOW })
     this.mailbox = new MailboxMachine(this.store, DEFAULT_MAILBOX_CONFIG, 1)
-    this.give({ kind: 'start' })
+    this.dispatch({ kind: 'start' })
   }
 
   get stillThere(): number[] {
@@ -116,10 +116,10 @@ export class World {
   takes(count: number, from: number): void {
     for (let i = 0; i < count && this.held.length > 0; i++) {
       const [number] = this.held.splice(from % this.held.length, 1) as [number]
-      this.give({ kind: 'ack', ids: [idOf(number)] })
+      this.dispatch({ kind: 'ack', ids: [idOf(number)] })
     }
 
-    this.give({ kind: 'endOfTurn' })
+    this.dispatch({ kind: 'endOfTurn' })
   }
 
   arrive(count: number): void {
@@ -134,9 +134,9 @@ export class World {
           this.#heard(line, said)
         }
 
-        const told = line.toHome.shift()
-        if (told !== undefined) {
-          this.#reached(line, told)
+        const events = line.toHome.shift()
+        if (events !== undefined) {
+          this.#reached(line, events)
         }
       }
     }
@@ -150,7 +150,7 @@ export class World {
     }
 
     this.#end(line)
-    this.give({ kind: 'socketClosed', socket: line.socket, code: 1006 })
+    this.dispatch({ kind: 'socketClosed', socket: line.socket, code: 1006 })
   }
 
   silence(): void {
@@ -174,7 +174,7 @@ export class World {
     const { socket } = this.#owner
     this.#lines = this.#lines.filter((line) => line !== this.#owner)
     this.#owner = undefined
-    this.give({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + REFUSAL.internal })
+    this.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + REFUSAL.internal })
   }
 
   after(ms: number): void {
@@ -199,7 +199,7 @@ export class World {
     this.#wake()
   }
 
-  give(input: MailboxClientInput): void {
+  dispatch(input: MailboxClientInput): void {
     for (const effect of this.ownerSocket.receive(input, this.nowMs)) {
       this.#perform(effect)
     }
@@ -207,7 +207,7 @@ export class World {
 
   #wake(): void {
     if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
 
     if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
@@ -218,7 +218,7 @@ export class World {
   #perform(effect: MailboxClientEffect): void {
     switch (effect.kind) {
       case 'obtainPass':
-        return this.give({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
+        return this.dispatch({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
 
       case 'openSocket': {
         const { socket, hello } = effect
@@ -340,13 +340,13 @@ export class World {
     }
   }
 
-  #reached({ socket }: Line, told: ToHome): void {
-    if ('bytes' in told) {
-      this.give({ kind: 'socketMessage', socket, bytes: told.bytes })
-    } else if ('text' in told) {
-      this.give({ kind: 'socketText', socket, text: told.text })
+  #reached({ socket }: Line, events: ToHome): void {
+    if ('bytes' in events) {
+      this.dispatch({ kind: 'socketMessage', socket, bytes: events.bytes })
+    } else if ('text' in events) {
+      this.dispatch({ kind: 'socketText', socket, text: events.text })
     } else {
-      this.give({ kind: 'socketClosed', socket, code: told.code })
+      this.dispatch({ kind: 'socketClosed', socket, code: events.code })
     }
   }
 

@@ -11,7 +11,7 @@ import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, FRAME_LENGTH_BYTES, messagesOf } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
-import { extraBytesOf, extraTokensOf } from '../prices.ts'
+import { extraByteCost, extraTokenCost } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
 /**
@@ -187,9 +187,9 @@ export class SendQueue {
         const isFirst = batch.frames.length === 0
         const bytes = batch.bytes + FRAME_LENGTH_BYTES + frame.length
         const chargedBytes =
-          batch.chargedBytes + FRAME_LENGTH_BYTES + frame.length + extraBytesOf(frame)
+          batch.chargedBytes + FRAME_LENGTH_BYTES + frame.length + extraByteCost(frame)
         const frameTokens = isFirst ? 0 : TOKEN_COST.batchedFrame
-        const tokens = batch.tokens + frameTokens + extraTokensOf(frame, () => memberCount)
+        const tokens = batch.tokens + frameTokens + extraTokenCost(frame, () => memberCount)
 
         const fits =
           batch.frames.length < BATCH_FRAMES_MAX &&

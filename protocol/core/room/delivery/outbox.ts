@@ -44,8 +44,6 @@ import {
   type OutgoingStream,
 } from './outbox-state.ts'
 
-export { type Handover, type LinkMessage, newHandover } from './outbox-state.ts'
-
 /**
  * Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends
  * fail with `queue-full`.

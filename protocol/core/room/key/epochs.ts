@@ -1,9 +1,9 @@
-// Decides which epoch is current, and when we start a new one. An *epoch* is a run of room keys that
-// begins with a fresh random secret. The room needs a new one to shut out former members.
+// Decides which epoch is current, and when we start a new one. An *epoch* is a run of room keys
+// that begins with a fresh random secret. The room needs a new one to shut out former members.
 //
-// There is no leader. When an epoch is due, the members take turns by slot. The member whose turn it
-// is appends a *record* with the new key's id to the log, and the first record wins. The others then
-// fetch its key. An epoch becomes current only through such a record, or as the answer to a
+// There is no leader. When an epoch is due, the members take turns by slot. The member whose turn
+// it is appends a *record* with the new key's id to the log, and the first record wins. The others
+// then fetch its key. An epoch becomes current only through such a record, or as the answer to a
 // newcomer's request.
 //
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
@@ -215,7 +215,9 @@ export class Epochs {
     return fetch === this.#firstFetch || this.#isAnnounced(chain)
   }
 
-  /** Makes an epoch that we have just obtained current, if it is the one that we were waiting for. */
+  /**
+   * Makes an epoch that we have just obtained current, if it is the one that we were waiting for.
+   */
   obtained(epoch: Epoch, fetch: Fetch | undefined, nowMs: number): void {
     const isAnnounced = this.#isAnnounced(epoch.chain)
     if (isAnnounced) {

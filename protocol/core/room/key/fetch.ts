@@ -1,9 +1,9 @@
 // One attempt to obtain a key from other members. It decides whom to ask, and when.
 //
-// The members' slots form a tree, and we first ask our parent in it, so that nobody has to serve the
-// whole room. After 1, 2, 4, 8 and 16 *patiences* we ask one more member, while the earlier requests
-// stay open. A patience is one second, or longer on an overloaded device: each request may cost a
-// handshake, so a slow room must not make us ask faster.
+// The members' slots form a tree, and we first ask our parent in it, so that nobody has to serve
+// the whole room. After 1, 2, 4, 8 and 16 *patiences* we ask one more member, while the earlier
+// requests stay open. A patience is one second, or longer on an overloaded device: each request may
+// cost a handshake, so a slow room must not make us ask faster.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
@@ -39,7 +39,9 @@ export class Fetch {
   readonly #unanswered = new Set<string>()
   #rounds = 0
   #lastRoundAtMs: number
-  /** True if all requests have been closed, so we ask another member without waiting for a round. */
+  /**
+   * True if all requests have been closed, so we ask another member without waiting for a round.
+   */
   #needsReplacement = false
 
   constructor(options: FetchOptions, nowMs: number) {

@@ -229,7 +229,9 @@ export class MembershipMachine<Message>
     return member !== undefined && this.#awaited.has(member)
   }
 
-  /** In a large room, presence and unreliable broadcasts travel through the edge, not over links. */
+  /**
+   * In a large room, presence and unreliable broadcasts travel through the edge, not over links.
+   */
   get isLarge(): boolean {
     return this.#count >= SMALL_ROOM_PEERS_MAX
   }

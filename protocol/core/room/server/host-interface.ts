@@ -1,5 +1,6 @@
 // The interface between the room's machine (machine.ts) and its host, which is the Durable Object
-// or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its effects.
+// or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its
+// effects.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'

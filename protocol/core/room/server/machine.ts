@@ -35,7 +35,7 @@ import {
 import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { isEpochRecord } from '../epoch-record.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
-import { extraBytesOf, extraTokensOf } from '../prices.ts'
+import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   JoinSource,
@@ -320,7 +320,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return
     }
 
-    const appendCost = frames.reduce((sum, frame) => sum + extraBytesOf(frame), 0)
+    const appendCost = frames.reduce((sum, frame) => sum + extraByteCost(frame), 0)
     if (!this.#charge(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
       return
     }
@@ -482,7 +482,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #tokenCost(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
     for (const frame of frames) {
-      cost += extraTokensOf(frame, () => this.#members.count)
+      cost += extraTokenCost(frame, () => this.#members.count)
     }
 
     return cost

@@ -8,7 +8,6 @@ import {
   RoomClientMachine,
 } from '../../../../protocol/core/room/client/machine.ts'
 import { framesOf } from '../../../../protocol/core/wire/batch.ts'
-import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
 import {
   decode,
   encode,
@@ -17,7 +16,7 @@ import {
   type RosterMember,
   type WelcomeFrame,
 } from '../../../../protocol/core/wire/frames.ts'
-import { KeptSocketScene } from '../../reconnecting-socket/fake-edge.ts'
+import { SocketScenario } from '../../reconnecting-socket/fake-edge.ts'
 
 export const WELCOME: WelcomeFrame = {
   kind: 'welcome',
@@ -39,7 +38,7 @@ export const WELCOME: WelcomeFrame = {
   nowMs: 1_000,
 }
 
-const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)
+const filledBytes = (length: number, number: number) => new Uint8Array(length).fill(number)
 
 /**
  * Returns the roster entry of a numbered peer. A different session number gives another session of
@@ -48,8 +47,8 @@ const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(
 export function member(peer: number, session = 1, address = (peer << 16) | session): RosterMember {
   return {
     address: address >>> 0,
-    peer: bytesOf(32, peer),
-    session: Uint8Array.of(session, ...bytesOf(15, peer)),
+    peer: filledBytes(32, peer),
+    session: Uint8Array.of(session, ...filledBytes(15, peer)),
     joinPosition: 1,
     connectedAtMs: peer,
     credentials: new Uint8Array(),
@@ -64,7 +63,7 @@ export function joins(newcomer: RosterMember, hello = new Uint8Array()): Frame {
 
 export const SELF = 0xff
 
-export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, RoomClientEffect> {
+export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput, RoomClientEffect> {
   readonly frames: Frame[] = []
   readonly here = new Set<string>()
   /** What the client has read from the log. */
@@ -79,9 +78,9 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
   constructor(config: Partial<RoomClientConfig> = {}) {
     super(
       new RoomClientMachine({
-        peer: bytesOf(32, SELF),
+        peer: filledBytes(32, SELF),
         session: member(SELF).session,
-        sessionSecret: bytesOf(16, SELF),
+        sessionSecret: filledBytes(16, SELF),
         metadata: new Uint8Array(),
         random: () => 0.5,
         firstJoinWithinMs: 30_000,
@@ -113,7 +112,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
     return this
   }
 
-  protected override hear(effect: RoomClientEffect): void {
+  protected override onEffect(effect: RoomClientEffect): void {
     switch (effect.kind) {
       case 'openSocket':
         this.joinMetadata = effect.join.metadata
@@ -135,41 +134,11 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
         return
 
       case 'sendMessage':
-        if (effect.socket !== this.socket) {
-          throw new Error('sent on a closed socket')
-        }
-
-        if (effect.socket !== this.#enteredSocket) {
-          throw new Error('the client sent a frame before it had the welcome and the whole roster')
-        }
-
-        for (const frame of framesOf(effect.message)) {
-          this.frames.push(decode(frame))
-        }
-
-        if (framesOf(effect.message).some(([type]) => type === FRAME.sweep)) {
-          this.echoes.push(encode({ kind: 'swept', nowMs: Math.floor(this.nowMs) }))
-        }
-
-        return
+        return this.#recordMessage(effect.socket, effect.message)
 
       case 'arrived':
-      case 'departed': {
-        const { connectionId: id, peer, session } = effect.member
-        if (this.here.has(id) === (effect.kind === 'arrived')) {
-          throw new Error(`${effect.kind} was emitted twice`)
-        }
-
-        if (effect.kind === 'arrived') {
-          this.here.add(id)
-        } else {
-          this.here.delete(id)
-        }
-
-        const hello = 'hello' in effect ? ' with a hello' : ''
-        this.told.push(`${effect.kind} ${peer[0]}.${session[0]}${hello}`)
-        return
-      }
+      case 'departed':
+        return this.#recordRosterChange(effect)
 
       case 'returned':
       case 'described':
@@ -177,11 +146,11 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
           throw new Error(`${effect.kind} was emitted for an absent member`)
         }
 
-        this.told.push(`${effect.kind} ${effect.member.peer[0]}`)
+        this.events.push(`${effect.kind} ${effect.member.peer[0]}`)
         return
 
       case 'received':
-        this.told.push(`heard ${effect.as} ${effect.from.peer[0]}`)
+        this.events.push(`heard ${effect.as} ${effect.from.peer[0]}`)
         return
 
       case 'interrupted':
@@ -190,16 +159,50 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
 
       case 'entered':
         this.#enteredSocket = this.socket
-        this.told.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
+        this.events.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
         return
 
       case 'ended':
-        this.told.push(`ended ${effect.reason}`)
+        this.events.push(`ended ${effect.reason}`)
         return
 
       case 'drop':
-        this.told.push(`drop ${effect.reason}`)
+        this.events.push(`drop ${effect.reason}`)
         return
     }
+  }
+
+  #recordMessage(socket: number, message: Uint8Array): void {
+    if (socket !== this.socket) {
+      throw new Error('sent on a closed socket')
+    }
+
+    if (socket !== this.#enteredSocket) {
+      throw new Error('the client sent a frame before it had the welcome and the whole roster')
+    }
+
+    const frames = framesOf(message).map((frame) => decode(frame))
+    this.frames.push(...frames)
+
+    if (frames.some(({ kind }) => kind === 'sweep')) {
+      this.echoes.push(encode({ kind: 'swept', nowMs: Math.floor(this.nowMs) }))
+    }
+  }
+
+  #recordRosterChange(effect: Extract<RoomClientEffect, { kind: 'arrived' | 'departed' }>): void {
+    const { connectionId, peer, session } = effect.member
+    const hasArrived = effect.kind === 'arrived'
+    if (this.here.has(connectionId) === hasArrived) {
+      throw new Error(`${effect.kind} was emitted twice`)
+    }
+
+    if (hasArrived) {
+      this.here.add(connectionId)
+    } else {
+      this.here.delete(connectionId)
+    }
+
+    const hello = 'hello' in effect ? ' with a hello' : ''
+    this.events.push(`${effect.kind} ${peer[0]}.${session[0]}${hello}`)
   }
 }

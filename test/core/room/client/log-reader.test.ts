@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { RECONNECT_BASE_MS } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { EdgeClock } from '../../../../protocol/core/room/client/edge-clock.ts'
 import type { Frame } from '../../../../protocol/core/wire/frames.ts'
-import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'
+import { joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
 
 const payload = Uint8Array.of(1)
 const joinedAt = (peer: number, joinPosition: number) => ({ ...member(peer), joinPosition })
@@ -16,10 +16,10 @@ const leaveOf = (address: number, position: number): Frame => {
 }
 
 /** Returns a client that has read the log up to position 1, and is opening its second socket. */
-function reconnecting(): Scene {
-  const scene = new Scene().starts().welcomes(member(1)).closes().after(RECONNECT_BASE_MS)
-  scene.read.length = 0
-  return scene
+function reconnecting(): Scenario {
+  const scenario = new Scenario().starts().welcomes(member(1)).closes().after(RECONNECT_BASE_MS)
+  scenario.read.length = 0
+  return scenario
 }
 
 describe('a client that reconnects', () => {
@@ -28,7 +28,7 @@ describe('a client that reconnects', () => {
   })
 
   it('reads them in order, including a visitor’s', () => {
-    const scene = reconnecting().says(
+    const scenario = reconnecting().says(
       { ...WELCOME, position: 6 },
       frameOf(1, 2),
       joins(joinedAt(2, 3)),
@@ -38,7 +38,7 @@ describe('a client that reconnects', () => {
       { kind: 'roster', last: true, members: [member(1)] },
     )
 
-    expect(scene.read).toEqual([
+    expect(scenario.read).toEqual([
       'same log',
       'frame 2',
       'join 3',
@@ -47,7 +47,7 @@ describe('a client that reconnects', () => {
       'appended 6',
     ])
 
-    expect(scene.told.slice(3)).toEqual([
+    expect(scenario.events.slice(3)).toEqual([
       'arrived 2.1',
       'departed 2.1',
       'returned 1',
@@ -56,28 +56,28 @@ describe('a client that reconnects', () => {
   })
 
   it('reports a gap, reads what is left, and takes the members from the roster', () => {
-    const scene = reconnecting().says({ ...WELCOME, position: 4 }, frameOf(2, 4), {
+    const scenario = reconnecting().says({ ...WELCOME, position: 4 }, frameOf(2, 4), {
       kind: 'roster',
       last: true,
       members: [joinedAt(2, 3)],
     })
 
-    expect(scene.read).toEqual(['same log with a gap', 'frame 4'])
-    expect(scene.told.slice(3)).toEqual(['arrived 2.1', 'departed 1.1', 'entered again'])
+    expect(scenario.read).toEqual(['same log with a gap', 'frame 4'])
+    expect(scenario.events.slice(3)).toEqual(['arrived 2.1', 'departed 1.1', 'entered again'])
   })
 
   it('reports a gap if its own grace period had ended', () => {
-    const scene = reconnecting().says(
+    const scenario = reconnecting().says(
       { ...WELCOME, position: 3, joinPosition: 3 },
       joins(joinedAt(SELF, 3)),
       { kind: 'roster', last: true, members: [member(1)] },
     )
 
-    expect(scene.read).toEqual(['same log with a gap', 'ownJoin 3'])
+    expect(scenario.read).toEqual(['same log with a gap', 'ownJoin 3'])
   })
 
   it('reads a new log from its start, without a leave or join for members that are back', () => {
-    const scene = reconnecting().says(
+    const scenario = reconnecting().says(
       { ...WELCOME, logId: 2, position: 3, joinPosition: 3 },
       joins(joinedAt(1, 1)),
       frameOf(1, 2),
@@ -85,8 +85,8 @@ describe('a client that reconnects', () => {
       { kind: 'roster', last: true, members: [joinedAt(1, 1)] },
     )
 
-    expect(scene.read).toEqual(['new log', 'join 1', 'frame 2', 'ownJoin 3'])
-    expect(scene.told.slice(3)).toEqual(['returned 1', 'entered again'])
+    expect(scenario.read).toEqual(['new log', 'join 1', 'frame 2', 'ownJoin 3'])
+    expect(scenario.events.slice(3)).toEqual(['returned 1', 'entered again'])
   })
 
   it('reports the members that are not back after a restart, so that nobody asks them for a key', () => {
@@ -95,58 +95,58 @@ describe('a client that reconnects', () => {
 
   it('names the members that it awaits after a restart, and drops one that is banned', () => {
     const { peer, session } = member(1)
-    const scene = reconnecting().welcomesAfterRestart()
-    expect(scene.sent('awaiting')).toMatchObject([{ members: [{ peer, session }] }])
+    const scenario = reconnecting().welcomesAfterRestart()
+    expect(scenario.sent('awaiting')).toMatchObject([{ members: [{ peer, session }] }])
 
-    scene.says({ kind: 'revoked', position: 2, peer, session })
-    expect([scene.read.at(-1), scene.told.at(-1)]).toEqual(['revocation 2', 'departed 1.1'])
+    scenario.says({ kind: 'revoked', position: 2, peer, session })
+    expect([scenario.read.at(-1), scenario.events.at(-1)]).toEqual(['revocation 2', 'departed 1.1'])
   })
 
   it('applies nothing from a socket that breaks before the roster is complete', () => {
-    const scene = reconnecting().says({ ...WELCOME, position: 2 }, frameOf(1, 2))
-    scene.closes().after(2 * RECONNECT_BASE_MS)
+    const scenario = reconnecting().says({ ...WELCOME, position: 2 }, frameOf(1, 2))
+    scenario.closes().after(2 * RECONNECT_BASE_MS)
 
-    expect(scene.read).toEqual([])
-    expect(scene.stay).toMatchObject({ logId: 1, position: 1 })
+    expect(scenario.read).toEqual([])
+    expect(scenario.stay).toMatchObject({ logId: 1, position: 1 })
   })
 
   it('gives up on a replay that it has twice failed to download', () => {
-    const scene = reconnecting()
+    const scenario = reconnecting()
     for (let attempt = 0; attempt < 2; attempt++) {
-      scene
+      scenario
         .says(WELCOME)
         .closes()
         .after(4 * RECONNECT_BASE_MS)
     }
 
-    expect(scene.stay?.logId).toBe(0)
+    expect(scenario.stay?.logId).toBe(0)
   })
 })
 
 it('a first join reports a gap if an earlier welcome was lost and entries have followed', () => {
-  const scene = new Scene().starts()
-  scene.says(
+  const scenario = new Scenario().starts()
+  scenario.says(
     { ...WELCOME, resumed: true, position: 2 },
     { kind: 'roster', last: true, members: [] },
   )
-  expect(scene.read).toEqual(['first log with a gap'])
+  expect(scenario.read).toEqual(['first log with a gap'])
 })
 
 it('a member that comes back with other credentials has left and joined', () => {
-  const scene = reconnecting().welcomes({ ...member(1), credentials: Uint8Array.of(9) })
-  expect(scene.told.slice(3)).toEqual(['departed 1.1', 'arrived 1.1', 'entered again'])
+  const scenario = reconnecting().welcomes({ ...member(1), credentials: Uint8Array.of(9) })
+  expect(scenario.events.slice(3)).toEqual(['departed 1.1', 'arrived 1.1', 'entered again'])
 })
 
 it('a member counts as an active sender for two seconds after it changes its metadata', () => {
-  const scene = new Scene().starts().welcomes(member(1), member(2))
+  const scenario = new Scenario().starts().welcomes(member(1), member(2))
   const describes = (peer: number, value: number) =>
-    scene.says({ kind: 'metadata', address: member(peer).address, metadata: Uint8Array.of(value) })
+    scenario.says({ kind: 'metadata', address: member(peer).address, metadata: Uint8Array.of(value) })
   describes(1, 1)
   describes(2, 1)
   describes(2, 2)
 
-  expect(scene.machine.activeSenders(scene.nowMs)).toBe(1)
-  expect(scene.machine.activeSenders(scene.nowMs + 2_000)).toBe(0)
+  expect(scenario.machine.activeSenders(scenario.nowMs)).toBe(1)
+  expect(scenario.machine.activeSenders(scenario.nowMs + 2_000)).toBe(0)
 })
 
 describe('the edge’s clock', () => {

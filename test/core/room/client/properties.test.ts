@@ -1,5 +1,5 @@
 // Checks the invariants of protocol/core/room/client/machine.ts under random events from the
-// network, the edge and the application. The `Scene` helper throws if a peer arrives twice, if a
+// network, the edge and the application. The `Scenario` helper throws if a peer arrives twice, if a
 // frame is sent too early or on a closed socket, or if the machine loops.
 
 import fc from 'fast-check'
@@ -12,9 +12,9 @@ import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { SEND_QUEUE } from '../../resources.ts'
 import { anyFrame, frameLike } from '../../wire/arbitrary.ts'
-import { joins, member, Scene, WELCOME } from './fake-room.ts'
+import { joins, member, Scenario, WELCOME } from './fake-room.ts'
 
-type Step = (scene: Scene) => void
+type Step = (scenario: Scenario) => void
 
 const someone = fc
   .record({
@@ -34,48 +34,48 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 6,
     arbitrary: fc.array(someone, { maxLength: 4 }).map(
       (members): Step =>
-        (scene) =>
-          scene.welcomes(...members),
+        (scenario) =>
+          scenario.welcomes(...members),
     ),
   },
   {
     weight: 3,
     arbitrary: fc.record({ last: fc.boolean(), members: fc.array(someone, { maxLength: 4 }) }).map(
       (roster): Step =>
-        (scene) =>
-          scene.says({ kind: 'roster', ...roster }),
+        (scenario) =>
+          scenario.says({ kind: 'roster', ...roster }),
     ),
   },
   {
     weight: 4,
     arbitrary: someone.map(
       (each): Step =>
-        (scene) =>
-          scene.says(joins(each)),
+        (scenario) =>
+          scenario.says(joins(each)),
     ),
   },
   {
     weight: 3,
     arbitrary: someone.map(
       ({ address }): Step =>
-        (scene) =>
-          scene.says({ kind: 'left', position: 2, address, reason: 'closed' }),
+        (scenario) =>
+          scenario.says({ kind: 'left', position: 2, address, reason: 'closed' }),
     ),
   },
   {
     weight: 3,
     arbitrary: fc.constantFrom(1006, 1001).map(
       (each): Step =>
-        (scene) =>
-          scene.closes(each),
+        (scenario) =>
+          scenario.closes(each),
     ),
   },
   {
     weight: 1,
     arbitrary: code.map(
       (each): Step =>
-        (scene) =>
-          scene.closes(each),
+        (scenario) =>
+          scenario.closes(each),
     ),
   },
   {
@@ -84,8 +84,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       .record({ ms: sleep, line: fc.constantFrom('alive' as const, 'dead' as const) })
       .map(
         ({ ms, line }): Step =>
-          (scene) =>
-            scene.after(ms, line),
+          (scenario) =>
+            scenario.after(ms, line),
       ),
   },
   {
@@ -93,18 +93,18 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 1,
     arbitrary: sleep.map(
       (ms): Step =>
-        (scene) => {
-          scene.nowMs += ms
+        (scenario) => {
+          scenario.nowMs += ms
         },
     ),
   },
-  { weight: 2, arbitrary: fc.constant<Step>((scene) => scene.give({ kind: 'networkChanged' })) },
+  { weight: 2, arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'networkChanged' })) },
   {
     weight: 3,
     arbitrary: fc.uint8Array({ maxLength: 8 }).map(
       (metadata): Step =>
-        (scene) =>
-          scene.give({ kind: 'describe', metadata }).give({ kind: 'endOfTurn' }),
+        (scenario) =>
+          scenario.dispatch({ kind: 'describe', metadata }).dispatch({ kind: 'endOfTurn' }),
     ),
   },
   {
@@ -113,8 +113,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       .record({ to: someone, as: fc.constantFrom('relay' as const, 'signal' as const) })
       .map(
         ({ to, as }): Step =>
-          (scene) =>
-            scene.give({
+          (scenario) =>
+            scenario.dispatch({
               kind: as,
               to: toBase64url(to.session),
               payload: new Uint8Array(18).subarray(9),
@@ -125,17 +125,17 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 3,
     arbitrary: fc.uint8Array({ maxLength: 9 }).map(
       (payload): Step =>
-        (scene) =>
-          scene.give({ kind: 'broadcast', payload }),
+        (scenario) =>
+          scenario.dispatch({ kind: 'broadcast', payload }),
     ),
   },
-  { weight: 2, arbitrary: fc.constant<Step>((scene) => scene.give({ kind: 'endOfTurn' })) },
+  { weight: 2, arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'endOfTurn' })) },
   {
     weight: 2,
     arbitrary: fc.oneof(frameLike, anyFrame.map(encode)).map(
       (bytes): Step =>
-        (scene) =>
-          scene.give({ kind: 'socketMessage', socket: scene.socket, bytes }),
+        (scenario) =>
+          scenario.dispatch({ kind: 'socketMessage', socket: scenario.socket, bytes }),
     ),
   },
   {
@@ -143,25 +143,25 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 1,
     arbitrary: someone.map(
       (each): Step =>
-        (scene) => {
+        (scenario) => {
           const bytes = encode(joins(each))
-          scene.give({ kind: 'socketMessage', socket: scene.socket - 1, bytes })
-          scene.give({ kind: 'socketClosed', socket: scene.socket - 1, code: 4_006 })
+          scenario.dispatch({ kind: 'socketMessage', socket: scenario.socket - 1, bytes })
+          scenario.dispatch({ kind: 'socketClosed', socket: scenario.socket - 1, code: 4_006 })
         },
     ),
   },
 )
 const history = fc.array(step, { minLength: 5, maxLength: 60, size: 'max' })
 
-function lives(steps: readonly Step[], random: number): Scene {
-  const scene = new Scene({ random: () => random })
-  scene.starts()
+function lives(steps: readonly Step[], random: number): Scenario {
+  const scenario = new Scenario({ random: () => random })
+  scenario.starts()
 
   for (const each of steps) {
-    each(scene)
+    each(scenario)
   }
 
-  return scene
+  return scenario
 }
 
 const chance = fc.constantFrom(0, 0.5, 0.999_999)
@@ -170,10 +170,10 @@ describe('the room client', () => {
   it('maintains its invariants under random events', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
-        const scene = lives(steps, random)
-        const members = [...scene.machine.roster.members()]
+        const scenario = lives(steps, random)
+        const members = [...scenario.machine.roster.members()]
         expect(members.map(({ connectionId }) => connectionId).sort()).toEqual(
-          [...scene.here].sort(),
+          [...scenario.here].sort(),
         )
       }),
       { numRuns: cases(1_000) },
@@ -187,7 +187,7 @@ describe('the room client', () => {
         chance,
         fc.array(someone, { maxLength: 4 }),
         (steps, random, members) => {
-          const scene = lives(steps, random)
+          const scenario = lives(steps, random)
           const roster = [
             ...new Map(members.map((each) => [toBase64url(each.session), each])).values(),
           ].map((each, slot) => ({
@@ -195,28 +195,28 @@ describe('the room client', () => {
             address: slot << 16,
           }))
 
-          scene.closes()
+          scenario.closes()
 
-          for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) {
-            scene.after(200)
+          for (let i = 0; i < 100 && scenario.machine.state === 'waiting'; i++) {
+            scenario.after(200)
           }
 
           // The edge has refused the client permanently, or the client gave up before its first
           // join.
-          if (scene.machine.state === 'ended') {
+          if (scenario.machine.state === 'ended') {
             return
           }
 
-          scene
+          scenario
             .says(WELCOME, { kind: 'roster', last: true, members: roster })
             .after(RECONNECT_GRACE_MS)
-          expect([...scene.here].sort()).toEqual(
+          expect([...scenario.here].sort()).toEqual(
             roster.map(({ session }) => toBase64url(session)).sort(),
           )
-          expect(scene.machine.state).toBe('joined')
+          expect(scenario.machine.state).toBe('joined')
           expect(
-            [...scene.machine.roster.members()].every((known) =>
-              scene.machine.canReach(known.connectionId),
+            [...scenario.machine.roster.members()].every((known) =>
+              scenario.machine.canReach(known.connectionId),
             ),
           ).toBe(true)
         },
@@ -228,24 +228,24 @@ describe('the room client', () => {
   it('ends exactly once when it leaves, with no members and no timers left', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
-        const scene = lives(steps, random)
-        scene.give({ kind: 'leave' }).give({ kind: 'leave' })
-        expect(scene.told.filter((each) => each.startsWith('ended')).length).toBe(1)
-        expect(scene.here.size).toBe(0)
-        expect(scene.machine.wakeAtMs).toBeUndefined()
-        expectReleased(scene.machine, [
+        const scenario = lives(steps, random)
+        scenario.dispatch({ kind: 'leave' }).dispatch({ kind: 'leave' })
+        expect(scenario.events.filter((each) => each.startsWith('ended')).length).toBe(1)
+        expect(scenario.here.size).toBe(0)
+        expect(scenario.machine.wakeAtMs).toBeUndefined()
+        expectReleased(scenario.machine, [
           { outgoing: SEND_QUEUE, roster: ['#byConnection', '#byAddress'] },
         ])
-        const told = scene.told.length
+        const events = scenario.events.length
 
         for (const each of steps) {
-          each(scene)
+          each(scenario)
         }
 
-        expect(scene.told.length).toBe(told)
+        expect(scenario.events.length).toBe(events)
 
         // The client closes each socket at most once.
-        expect(new Set(scene.closed).size).toBe(scene.closed.length)
+        expect(new Set(scenario.closed).size).toBe(scenario.closed.length)
       }),
       { numRuns: cases(200) },
     )

@@ -10,14 +10,13 @@ import { type Position, readPosition } from '../../../../protocol/core/room/deli
 import {
   ACKNOWLEDGE_WITHIN_MS,
   CLOSING_PATIENCE_MS,
-  type LinkMessage,
   type LinkOutcome,
-  newHandover,
   type OutboxInput,
   RoomOutbox,
   type SealRequest,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
+import { type LinkMessage, newHandover } from '../../../../protocol/core/room/delivery/outbox-state.ts'
 import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { ROOM_INBOX, ROOM_OUTBOX } from '../../resources.ts'
@@ -98,7 +97,7 @@ class Room {
         this.member(effect.message.member).link.push(effect)
       } else if (effect.kind === 'reportLoss') {
         for (const name of this.members.keys()) {
-          this.tell(name, { ...effect, kind: 'unreadable', sender: 'ada', isForUs: true })
+          this.dispatchToInbox(name, { ...effect, kind: 'unreadable', sender: 'ada', isForUs: true })
         }
       } else if (effect.kind === 'seal' && this.hasKey) {
         this.appends.push(effect)
@@ -111,7 +110,7 @@ class Room {
     return this
   }
 
-  tell(name: string, input: InboxInput<Payload>): this {
+  dispatchToInbox(name: string, input: InboxInput<Payload>): this {
     const member = this.member(name)
     for (const effect of member.inbox.receive(input, this.#nowMs)) {
       if (effect.kind === 'missed') {
@@ -136,7 +135,7 @@ class Room {
     for (const { message: sent, bytes } of this.member(name).link.splice(0, count)) {
       const [fields, text] = decodeCbor(bytes) as [unknown, string]
       const position = readPosition(fields) as Position
-      this.tell(name, { kind: 'linkMessage', sender: 'ada', position, message: { text, sent } })
+      this.dispatchToInbox(name, { kind: 'linkMessage', sender: 'ada', position, message: { text, sent } })
     }
 
     return this
@@ -168,7 +167,7 @@ class Room {
   readLog(name = 'bob', count = Number.POSITIVE_INFINITY): this {
     for (const frame of this.member(name).unread.splice(0, count)) {
       const message = frame.data && { text: decodeCbor(frame.data)[0] as string }
-      this.tell(name, { ...frame, kind: 'frame', sender: 'ada', message, bytes: 100 })
+      this.dispatchToInbox(name, { ...frame, kind: 'frame', sender: 'ada', message, bytes: 100 })
     }
 
     return this
@@ -185,7 +184,7 @@ class Room {
     this.ada({ kind: 'wake' })
 
     for (const name of this.members.keys()) {
-      this.tell(name, { kind: 'wake' })
+      this.dispatchToInbox(name, { kind: 'wake' })
     }
 
     return this
@@ -273,7 +272,7 @@ describe('a small room', () => {
     room.after(ACKNOWLEDGE_WITHIN_MS).append().readLog()
     expect(room.log).toMatchObject([{ data: undefined, byLink: ['bob'] }])
 
-    room.tell('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
+    room.dispatchToInbox('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
     expect(room.bob.received).toEqual(['missed'])
   })
 
@@ -384,16 +383,16 @@ describe('a large room', () => {
 
   it('reports a frame whose key is unavailable, but not one from before our join', () => {
     const unreadable = { kind: 'unreadable', sender: 'ada', stream: NORMAL } as const
-    const room = largeRoom().tell('bob', { ...unreadable, number: 1, isForUs: false })
+    const room = largeRoom().dispatchToInbox('bob', { ...unreadable, number: 1, isForUs: false })
     expect(room.bob.received).toEqual([])
-    expect(room.tell('bob', { ...unreadable, number: 2, isForUs: true }).bob.received).toEqual([
+    expect(room.dispatchToInbox('bob', { ...unreadable, number: 2, isForUs: true }).bob.received).toEqual([
       'missed',
     ])
   })
 
   it('does not deliver a frame that the edge replays after a false leave', () => {
     const room = largeRoom().send('one').settle()
-    room.tell('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
+    room.dispatchToInbox('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
     room.bob.unread.push(...room.log)
     expect(room.readLog().bob.received).toEqual(['one'])
   })
@@ -412,7 +411,7 @@ describe('a large room', () => {
     const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
 
     for (let number = 1; number <= 64; number++) {
-      room.tell('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
+      room.dispatchToInbox('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
     }
 
     room.send('private', { to: 'bob' }).send('public').append().readLog().passLink()

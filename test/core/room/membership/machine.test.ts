@@ -15,7 +15,7 @@ import { expectReleased } from '../../../support/released.ts'
 import { MEMBERSHIP } from '../../resources.ts'
 
 /** Records each effect as a short sentence. */
-class Scene {
+class Scenario {
   readonly #machine = new MembershipMachine<string>()
   #log: string[] = []
   #nowMs = 1_000_000
@@ -25,7 +25,7 @@ class Scene {
       this.arrive(member)
     }
 
-    this.give({ kind: 'entered' })
+    this.dispatch({ kind: 'entered' })
 
     onTestFinished(() => {
       this.after(600_000)
@@ -33,7 +33,7 @@ class Scene {
     })
   }
 
-  give(input: MembershipInput<string>): this {
+  dispatch(input: MembershipInput<string>): this {
     for (const each of [input, { kind: 'endOfTurn' } as const]) {
       this.#log.push(...this.#machine.receive(each, this.#nowMs).map(describeEffect))
     }
@@ -42,15 +42,15 @@ class Scene {
   }
 
   arrive(member: string): this {
-    return this.give({ kind: 'arrived', member, peer: '', isReachable: true, hasPresence: true })
+    return this.dispatch({ kind: 'arrived', member, peer: '', isReachable: true, hasPresence: true })
   }
 
   presence(member: string, version: number, source: 'link' | 'edge' = 'link'): this {
-    return this.give({ kind: 'presence', member, version, presence: { version }, source })
+    return this.dispatch({ kind: 'presence', member, version, presence: { version }, source })
   }
 
   changePresence(otherSenders = 0): this {
-    return this.give({ kind: 'ownPresenceChanged', otherSenders })
+    return this.dispatch({ kind: 'ownPresenceChanged', otherSenders })
   }
 
   after(ms: number): this {
@@ -61,7 +61,7 @@ class Scene {
       atMs = this.#machine.wakeAtMs
     ) {
       this.#nowMs = Math.max(this.#nowMs, atMs)
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
 
     this.#nowMs = untilMs
@@ -90,54 +90,54 @@ function describeEffect(effect: MembershipEffect<string>): string {
   return 'member' in effect ? `${effect.kind} ${effect.member}` : effect.kind
 }
 
-function alone(): Scene {
-  const scene = new Scene()
-  scene.take()
-  return scene
+function alone(): Scenario {
+  const scenario = new Scenario()
+  scenario.take()
+  return scenario
 }
 
-function withBob(): Scene {
-  const scene = new Scene('bob').presence('bob', 1)
-  scene.give({ kind: 'presenceSettled', member: 'bob', isDelivered: true }).take()
-  return scene
+function withBob(): Scenario {
+  const scenario = new Scenario('bob').presence('bob', 1)
+  scenario.dispatch({ kind: 'presenceSettled', member: 'bob', isDelivered: true }).take()
+  return scenario
 }
 
-function largeRoom(size: number): Scene {
+function largeRoom(size: number): Scenario {
   const names = Array.from({ length: size - 1 }, (_, index) => `m${index}`)
-  const scene = new Scene(...names)
+  const scenario = new Scenario(...names)
 
   for (const name of names) {
-    scene.presence(name, 1, 'edge')
+    scenario.presence(name, 1, 'edge')
   }
 
-  scene.after(10_000).take()
-  return scene
+  scenario.after(10_000).take()
+  return scenario
 }
 
 describe('joining', () => {
   it('is ready when the earlier members are listed with their presence', () => {
-    const scene = new Scene('bob')
-    expect(scene.take()).toEqual(['publishPresence', 'message to bob'])
-    expect(scene.presence('bob', 1).take()).toEqual(['join bob connected {"version":1}', 'ready'])
+    const scenario = new Scenario('bob')
+    expect(scenario.take()).toEqual(['publishPresence', 'message to bob'])
+    expect(scenario.presence('bob', 1).take()).toEqual(['join bob connected {"version":1}', 'ready'])
   })
 
   it('lists a frozen member with the presence from the roster, and does not wait long for it', () => {
-    const scene = new Scene('bob').presence('bob', 1, 'edge')
-    expect(scene.take()).not.toContain('ready')
-    expect(scene.after(JOIN_PATIENCE_MS).take()).toEqual(['ready'])
+    const scenario = new Scenario('bob').presence('bob', 1, 'edge')
+    expect(scenario.take()).not.toContain('ready')
+    expect(scenario.after(JOIN_PATIENCE_MS).take()).toEqual(['ready'])
   })
 
   it('waits longer for a member that is slow but answers', () => {
-    const scene = new Scene('bob').after(1_000).give({ kind: 'heard', member: 'bob' })
-    expect(scene.after(1_000).take()).not.toContain('ready')
+    const scenario = new Scenario('bob').after(1_000).dispatch({ kind: 'heard', member: 'bob' })
+    expect(scenario.after(1_000).take()).not.toContain('ready')
   })
 })
 
 describe('the events of a member', () => {
   it('begin with its presence, before its first message', () => {
-    const scene = alone().arrive('bob')
-    scene.give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1)
-    expect(scene.take()).toEqual([
+    const scenario = alone().arrive('bob')
+    scenario.dispatch({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1)
+    expect(scenario.take()).toEqual([
       'message to bob',
       'join bob connected {"version":1}',
       'release hello',
@@ -149,8 +149,8 @@ describe('the events of a member', () => {
   })
 
   it('reveal a member that leaves before it has been announced', () => {
-    const scene = alone().arrive('eve').give({ kind: 'departed', member: 'eve', hasLeft: false })
-    expect(scene.after(PRESENCE_WAIT_MS).take()).toEqual([
+    const scenario = alone().arrive('eve').dispatch({ kind: 'departed', member: 'eve', hasLeft: false })
+    expect(scenario.after(PRESENCE_WAIT_MS).take()).toEqual([
       'message to eve',
       'join eve connected {}',
       'leave eve',
@@ -165,29 +165,29 @@ describe('the events of a member', () => {
     { stays: [2_000, 2_000, 2_000], sendsPresence: false, isListed: true },
     { stays: [300], sendsPresence: false, isListed: false },
   ])('begin at once if it has listened unlisted: %o', ({ stays, sendsPresence, isListed }) => {
-    const scene = alone()
+    const scenario = alone()
     for (const [index, stayMs] of stays.entries()) {
       const member = `tab ${index}`
-      scene.arrive(member).after(stayMs)
+      scenario.arrive(member).after(stayMs)
 
       if (sendsPresence) {
-        scene.presence(member, 1)
+        scenario.presence(member, 1)
       }
 
-      scene.give({ kind: 'departed', member, hasLeft: true })
+      scenario.dispatch({ kind: 'departed', member, hasLeft: true })
     }
 
-    expect(scene.arrive('eve').take().includes('join eve connected {}')).toBe(isListed)
+    expect(scenario.arrive('eve').take().includes('join eve connected {}')).toBe(isListed)
   })
 
   it('show a reconnect as two updates, after which it gets only our newest presence', () => {
-    const scene = withBob().give({ kind: 'reachChanged', member: 'bob', isReachable: false })
+    const scenario = withBob().dispatch({ kind: 'reachChanged', member: 'bob', isReachable: false })
     for (let change = 0; change < 10; change++) {
-      scene.changePresence().after(1_000)
+      scenario.changePresence().after(1_000)
     }
 
-    scene.give({ kind: 'reachChanged', member: 'bob', isReachable: true })
-    expect(scene.take()).toEqual([
+    scenario.dispatch({ kind: 'reachChanged', member: 'bob', isReachable: true })
+    expect(scenario.take()).toEqual([
       'update bob reconnecting {"version":1}',
       'update bob connected {"version":1}',
       'message to bob',
@@ -195,64 +195,64 @@ describe('the events of a member', () => {
   })
 
   it('never show an older presence, even after a leave and a join', () => {
-    const scene = withBob().presence('bob', 3).presence('bob', 2)
-    expect(scene.take()).toEqual(['update bob connected {"version":3}'])
+    const scenario = withBob().presence('bob', 3).presence('bob', 2)
+    expect(scenario.take()).toEqual(['update bob connected {"version":3}'])
 
-    scene.give({ kind: 'departed', member: 'bob', hasLeft: false }).arrive('bob').take()
-    expect(scene.presence('bob', 2, 'edge').presence('bob', 3, 'edge').take()).toEqual([
+    scenario.dispatch({ kind: 'departed', member: 'bob', hasLeft: false }).arrive('bob').take()
+    expect(scenario.presence('bob', 2, 'edge').presence('bob', 3, 'edge').take()).toEqual([
       'join bob connected {"version":3}',
     ])
   })
 
   it('end with its leave, although its last messages are still delivered', () => {
-    const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
-    scene.presence('bob', 2).give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
-    expect(scene.take()).toEqual(['leave bob', 'release bye'])
-    expect(scene.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
+    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', hasLeft: true })
+    scenario.presence('bob', 2).dispatch({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
+    expect(scenario.take()).toEqual(['leave bob', 'release bye'])
+    expect(scenario.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
   })
 
   it('are not ended by the grace period of its earlier stay', () => {
-    const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
-    scene.arrive('bob').presence('bob', 2).take()
-    expect(scene.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
+    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', hasLeft: true })
+    scenario.arrive('bob').presence('bob', 2).take()
+    expect(scenario.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
   })
 })
 
 describe('the messages of an unknown sender', () => {
   it('are refused if it never appears in the roster', () => {
-    const scene = alone().give({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
-    expect(scene.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
+    const scenario = alone().dispatch({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
+    expect(scenario.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
   })
 
   it('wait while we are offline, because the next roster may list it', () => {
-    const scene = alone().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
-    scene.give({ kind: 'interrupted' }).after(3 * STRANGER_WAITS_MS)
-    expect(scene.take()).toEqual([])
-    expect(scene.arrive('bob').take()).toContain('release hello')
+    const scenario = alone().dispatch({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
+    scenario.dispatch({ kind: 'interrupted' }).after(3 * STRANGER_WAITS_MS)
+    expect(scenario.take()).toEqual([])
+    expect(scenario.arrive('bob').take()).toContain('release hello')
   })
 })
 
 describe('our presence', () => {
-  const publications = (scene: Scene) => scene.take().filter((each) => each === 'publishPresence')
+  const publications = (scenario: Scenario) => scenario.take().filter((each) => each === 'publishPresence')
 
-  function moveAt20Hz(scene: Scene, otherSenders: number): Scene {
+  function moveAt20Hz(scenario: Scenario, otherSenders: number): Scenario {
     for (let moves = 0; moves < 200; moves++) {
-      scene.changePresence(otherSenders).after(50)
+      scenario.changePresence(otherSenders).after(50)
     }
 
-    return scene
+    return scenario
   }
 
   it('rarely goes through the edge in a small room, but gets there in the end', () => {
-    const scene = moveAt20Hz(withBob(), 0)
-    expect(publications(scene)).toHaveLength(0)
-    expect(publications(scene.after(600_000))).toHaveLength(1)
+    const scenario = moveAt20Hz(withBob(), 0)
+    expect(publications(scenario)).toHaveLength(0)
+    expect(publications(scenario.after(600_000))).toHaveLength(1)
   })
 
   it('goes through the edge at once if a link cannot deliver it', () => {
-    const scene = withBob().after(1_000).changePresence()
-    scene.give({ kind: 'presenceSettled', member: 'bob', isDelivered: false })
-    expect(scene.take()).toEqual(['message to bob', 'publishPresence'])
+    const scenario = withBob().after(1_000).changePresence()
+    scenario.dispatch({ kind: 'presenceSettled', member: 'bob', isDelivered: false })
+    expect(scenario.take()).toEqual(['message to bob', 'publishPresence'])
   })
 
   it('is paced in a large room by the number of members that are sending', () => {
@@ -268,13 +268,13 @@ describe('our presence', () => {
 
 it('sends an unreliable broadcast as one frame in a large room, and drops the excess', () => {
   const broadcast = { kind: 'unreliable', data: new Uint8Array(), otherSenders: 0 } as const
-  expect(withBob().give(broadcast).take()).toEqual(['sendDatagrams'])
+  expect(withBob().dispatch(broadcast).take()).toEqual(['sendDatagrams'])
 
-  const scene = largeRoom(30)
+  const scenario = largeRoom(30)
   for (let sent = 0; sent < 100; sent++) {
-    scene.give(broadcast)
+    scenario.dispatch(broadcast)
   }
 
-  const effects = scene.take()
+  const effects = scenario.take()
   expect([effects[0], effects[99]]).toEqual(['sendUnreliableFrame', 'dropUnreliable'])
 })

@@ -113,13 +113,13 @@ describe('under random sequences of actions', () => {
 
         for (const address of new Set(addresses.flat())) {
           for (const person of present) {
-            person.hears('relay')
+            person.takeFrames('relay')
           }
 
           present[0]?.sends({ kind: 'relay', address, payload: Uint8Array.of(1) })
 
           for (const person of present) {
-            expect(person.hears('relay').length).toBe(person.address === address ? 1 : 0)
+            expect(person.takeFrames('relay').length).toBe(person.address === address ? 1 : 0)
           }
         }
       }),
@@ -197,7 +197,7 @@ function paidBy(room: Room, person: Person): number | undefined {
 }
 
 function answersTo(person: Person): number {
-  return person.heard.filter(({ kind }) => kind === 'refusal' || kind === 'undeliverable').length
+  return person.received.filter(({ kind }) => kind === 'refusal' || kind === 'undeliverable').length
 }
 
 describe('a stored member record', () => {

@@ -46,11 +46,11 @@ describe('invalid frames', () => {
     (_, bytes, code, refusedType) => {
       const { room, alice, bob } = two()
       alice.sendsBytes(bytes)
-      expect(alice.hears('refusal')).toEqual([
+      expect(alice.takeFrames('refusal')).toEqual([
         { kind: 'refusal', code, refusedType, retryAfterMs: 0 },
       ])
       expect(room.host.drops.of(code)).toBe(1)
-      expect(bob.heard.filter(({ kind }) => kind !== 'welcome' && kind !== 'roster')).toEqual([])
+      expect(bob.received.filter(({ kind }) => kind !== 'welcome' && kind !== 'roster')).toEqual([])
       expectAgreement(room)
     },
   )
@@ -58,7 +58,7 @@ describe('invalid frames', () => {
   it('a text message is refused, and the member stays connected', () => {
     const { alice } = two()
     alice.sendsText('hello')
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0 }])
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0 }])
   })
 
   it('a frame that only the room or a peer may send is refused as unexpected', () => {
@@ -88,7 +88,7 @@ describe('invalid frames', () => {
 
     for (const frame of frames) {
       alice.sends(frame)
-      expect(alice.hears('refusal')).toMatchObject([
+      expect(alice.takeFrames('refusal')).toMatchObject([
         { code: 'unexpected', refusedType: FRAME[frame.kind] },
       ])
     }
@@ -99,7 +99,7 @@ describe('invalid frames', () => {
   it('oversized metadata is refused and changes nothing', () => {
     const { room, alice } = two()
     alice.sends({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
-    expect(alice.hears('refusal')).toMatchObject([
+    expect(alice.takeFrames('refusal')).toMatchObject([
       { code: 'too-large', refusedType: FRAME.metadata },
     ])
     expectAgreement(room)
@@ -109,16 +109,16 @@ describe('invalid frames', () => {
     const { alice, bob } = two()
     const good = encode({ kind: 'relay', address: bob.address, payload: utf8('good') })
     alice.sends({ kind: 'batch', frames: [good, Uint8Array.of(0xee), good] })
-    expect(bob.hears('relay').length).toBe(2)
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0xee }])
+    expect(bob.takeFrames('relay').length).toBe(2)
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0xee }])
   })
 
   it('a batch with too many frames is refused as a whole', () => {
     const { alice, bob } = two()
     const good = encode({ kind: 'relay', address: bob.address, payload: utf8('good') })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX + 1).fill(good) })
-    expect(bob.hears('relay')).toEqual([])
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'malformed', refusedType: FRAME.batch }])
+    expect(bob.takeFrames('relay')).toEqual([])
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'malformed', refusedType: FRAME.batch }])
   })
 })
 
@@ -134,10 +134,10 @@ describe('pass renewal', () => {
 
     expect(renewals(room).length).toBe(most)
     expect(renewals(room)[0]).toMatchObject({ member: { peer: alice.peer } })
-    expect(alice.hears('refusal')).toEqual([])
+    expect(alice.takeFrames('refusal')).toEqual([])
     alice.sends({ kind: 'passWanted' })
     expect(renewals(room).length).toBe(most)
-    expect(alice.hears('refusal')).toMatchObject([
+    expect(alice.takeFrames('refusal')).toMatchObject([
       { code: 'rate-limited', refusedType: FRAME.passWanted },
     ])
   })
@@ -159,16 +159,16 @@ describe('a member that exceeds its rate limit', () => {
   it('is notified once of how long to wait, and can send again after that time', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + 50; i++) {
-      alice.tells(bob, 'much')
+      alice.relaysTo(bob, 'much')
     }
 
-    expect(bob.hears('relay').length).toBe(TOKENS_BURST)
-    const refusals = alice.hears('refusal')
+    expect(bob.takeFrames('relay').length).toBe(TOKENS_BURST)
+    const refusals = alice.takeFrames('refusal')
     expect(refusals).toMatchObject([{ code: 'rate-limited', refusedType: FRAME.relay }])
     expect(room.host.drops.of('rate-limited')).toBe(50)
     room.nowMs += refusals[0]?.retryAfterMs ?? 0
-    alice.tells(bob, 'again')
-    expect(bob.hears('relay').length).toBe(1)
+    alice.relaysTo(bob, 'again')
+    expect(bob.takeFrames('relay').length).toBe(1)
   })
 
   it('is also limited by the number of bytes that it sends', () => {
@@ -177,8 +177,8 @@ describe('a member that exceeds its rate limit', () => {
       alice.sends({ kind: 'relay', address: bob.address, payload: new Uint8Array(4_995) })
     }
 
-    expect(bob.hears('relay').length).toBe(2)
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
+    expect(bob.takeFrames('relay').length).toBe(2)
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
   })
 
   it('is charged 1/8 token for each additional frame in a batch, and extra tokens for each recipient of a broadcast', () => {
@@ -186,20 +186,20 @@ describe('a member that exceeds its rate limit', () => {
     const { alice, bob } = two(room)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('x') })
     alice.sends({ kind: 'batch', frames: Array(65 - 8).fill(relay) })
-    expect(bob.hears('relay').length).toBe(57) // 1 + 56/8 = 8 tokens, 2 left
-    alice.says('1 and 2/64')
-    alice.says('not covered any more')
-    expect(bob.hears('broadcast').length).toBe(1)
+    expect(bob.takeFrames('relay').length).toBe(57) // 1 + 56/8 = 8 tokens, 2 left
+    alice.broadcasts('1 and 2/64')
+    alice.broadcasts('not covered any more')
+    expect(bob.takeFrames('broadcast').length).toBe(1)
   })
 
   it('loses its socket if it keeps flooding', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) {
-      bob.tells(alice, 'much')
+      bob.relaysTo(alice, 'much')
     }
 
     expect(bob.isHere).toBe(true)
-    bob.tells(alice, 'too much')
+    bob.relaysTo(alice, 'too much')
     expectClosed(bob, 4008, 'flooding')
     expectReconnecting(bob)
     expectAgreement(room)
@@ -226,10 +226,10 @@ describe('a member that does not read its socket', () => {
   it('is sent data only up to the limit, after which senders get an error', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
-    const bytes = bob.heard.reduce((sum, frame) => sum + encode(frame).length, 0)
+    const bytes = bob.received.reduce((sum, frame) => sum + encode(frame).length, 0)
     expect(bytes).toBeLessThanOrEqual(UNREAD_BYTES_MAX)
     expect(bytes).toBeGreaterThan(UNREAD_BYTES_MAX - 65_536)
-    expect(alice.hears('undeliverable')[0]).toEqual({
+    expect(alice.takeFrames('undeliverable')[0]).toEqual({
       kind: 'undeliverable',
       address: bob.address,
       reason: 'slow',
@@ -243,16 +243,16 @@ describe('a member that does not read its socket', () => {
     const carol = new Person('carol').joins(room)
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     alice.sends({ kind: 'broadcast', address: 0, payload: chunk })
-    expect([bob.hears('broadcast').length, carol.hears('broadcast').length]).toEqual([0, 1])
+    expect([bob.takeFrames('broadcast').length, carol.takeFrames('broadcast').length]).toEqual([0, 1])
   })
 
   it('is sent more data after it reports what it has read, but gains nothing by overstating that amount', () => {
     const { alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
-    bob.hears('relay')
+    bob.takeFrames('relay')
     bob.sends({ kind: 'drained', bytes: 0xffff_ffff })
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
-    const again = bob.hears('relay').length
+    const again = bob.takeFrames('relay').length
     expect(again).toBe(Math.floor(UNREAD_BYTES_MAX / (chunk.length + 5)))
   })
 
@@ -260,7 +260,7 @@ describe('a member that does not read its socket', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, UNREAD_BYTES_MAX)
     const carol = new Person('carol').joins(room)
-    expect(bob.hears('joined').length).toBe(1)
+    expect(bob.takeFrames('joined').length).toBe(1)
     const metadata = new Uint8Array(METADATA_BYTES_MAX)
     const needed = (UNREAD_BYTES_CEILING - UNREAD_BYTES_MAX) / METADATA_BYTES_MAX + 100
     for (let i = 0; i < needed; i++) {

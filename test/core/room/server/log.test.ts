@@ -29,7 +29,7 @@ function meeting(room = new Room()) {
 
 /** Returns the start of each logged payload that has arrived since the last call. */
 function textsOf(person: Person): string[] {
-  return person.hears('logged').map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
+  return person.takeFrames('logged').map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
 }
 
 describe('an appended frame', () => {
@@ -37,15 +37,15 @@ describe('an appended frame', () => {
     const { alice, bob } = meeting()
     alice.appends('hello', 7)
 
-    expect(alice.hears('appended')).toEqual([{ kind: 'appended', position: 4, token: 7 }])
-    expect(bob.hears('logged')).toMatchObject([{ position: 4, address: alice.address }])
+    expect(alice.takeFrames('appended')).toEqual([{ kind: 'appended', position: 4, token: 7 }])
+    expect(bob.takeFrames('logged')).toMatchObject([{ position: 4, address: alice.address }])
   })
 
   it('is refused if it is too large', () => {
     const { alice, bob } = meeting()
     alice.appends('x'.repeat(APPEND_BYTES_MAX + 1))
 
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'too-large' }])
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'too-large' }])
     expect(textsOf(bob)).toEqual([])
   })
 
@@ -90,7 +90,7 @@ describe.each([false, true])('a replay (hibernating after each step: %s)', (hibe
     step(room, () => visitor.closes())
     bob.resumes(room)
 
-    const kinds = bob.heard.map(({ kind }) => kind).join(' ')
+    const kinds = bob.received.map(({ kind }) => kind).join(' ')
     expect(kinds).toBe('welcome logged left joined logged left roster')
     expect(textsOf(bob)).toEqual(['during', 'visiting'])
     expectAgreement(room)
@@ -102,7 +102,7 @@ describe.each([false, true])('a replay (hibernating after each step: %s)', (hibe
     bob.view.position--
     bob.resumes(room)
 
-    expect(bob.hears('appended')).toMatchObject([{ token: 9 }])
+    expect(bob.takeFrames('appended')).toMatchObject([{ token: 9 }])
   })
 
   it('omits entries that are too old', () => {
@@ -198,7 +198,7 @@ describe('all connections of a peer', () => {
       }
     }
 
-    expect(bob.hears('metadata').length).toBeLessThan(600)
+    expect(bob.takeFrames('metadata').length).toBeLessThan(600)
   })
 
   it('count as one sender when the log is full', () => {
@@ -209,7 +209,7 @@ describe('all connections of a peer', () => {
       sender.appends('x'.repeat(64_000))
     }
 
-    const replayed = bob.resumes(room).hears('logged')
+    const replayed = bob.resumes(room).takeFrames('logged')
     expect(replayed.filter(({ address }) => address === alice.address)).toHaveLength(3)
   })
 
@@ -219,7 +219,7 @@ describe('all connections of a peer', () => {
       alice.appends('x'.repeat(64_000))
     }
 
-    const replay = () => bob.resumes(room, { stay: { position: 0 } }).hears('logged').length
+    const replay = () => bob.resumes(room, { stay: { position: 0 } }).takeFrames('logged').length
     expect(Array.from({ length: 5 }, replay)).toEqual([16, 16, 16, 16, 0])
   })
 })
@@ -229,10 +229,10 @@ it('members with different passwords get nothing of each other’s frames', () =
   const alice = new Person('alice').joins(room, { stay: { audience: 7 } })
   const bob = new Person('bob').joins(room, { stay: { audience: 7 } })
   const eve = new Person('eve').joins(room)
-  eve.says('noise')
-  expect(bob.hears('broadcast')).toEqual([])
+  eve.broadcasts('noise')
+  expect(bob.takeFrames('broadcast')).toEqual([])
   eve.describes('noise')
-  expect(bob.hears('metadata')).toEqual([])
+  expect(bob.takeFrames('metadata')).toEqual([])
 
   alice.appends('secret')
   eve.appends('noise')
@@ -248,8 +248,8 @@ it('a member without the right to send can append only a few epoch records', () 
   const { room, alice, bob } = meeting()
   vi.spyOn(room.host, 'maySend').mockReturnValue(false)
   alice.appends('message')
-  alice.says('message')
-  expect(alice.hears('refusal').map(({ code }) => code)).toEqual(['not-allowed', 'not-allowed'])
+  alice.broadcasts('message')
+  expect(alice.takeFrames('refusal').map(({ code }) => code)).toEqual(['not-allowed', 'not-allowed'])
 
   for (let token = 0; token < 20; token++) {
     alice.sends({ kind: 'append', token, payload: new Uint8Array(126).fill(0xb8) })
@@ -275,7 +275,7 @@ describe('a loss of access is announced at once', () => {
       room.host.ban(bob.peer, room.nowMs)
     }
 
-    expect(alice.hears('revoked')).toMatchObject([{ peer: bob.peer }])
+    expect(alice.takeFrames('revoked')).toMatchObject([{ peer: bob.peer }])
   })
 
   it('for a member that is awaited after a restart', () => {
@@ -285,7 +285,7 @@ describe('a loss of access is announced at once', () => {
     expect(room.effects).toContainEqual({ kind: 'checkBan', peer: bob.peer })
 
     room.host.ban(bob.peer, room.nowMs)
-    expect(alice.hears('revoked')).toMatchObject([{ peer: bob.peer }])
+    expect(alice.takeFrames('revoked')).toMatchObject([{ peer: bob.peer }])
   })
 })
 
@@ -338,7 +338,7 @@ describe('a user cannot weaken a later revocation', () => {
     room.passes(RECONNECT_GRACE_MS)
     alice.sends({ kind: 'sweep' })
 
-    const revocations = alice.heard.filter(
+    const revocations = alice.received.filter(
       (frame) => frame.kind === 'revoked' || (frame.kind === 'left' && frame.reason === 'revoked'),
     )
     expect(revocations).toHaveLength(10)
@@ -447,8 +447,8 @@ it('a slow reader loses its socket, stays a member, and resumes', () => {
   expectClosed(bob, 4013, 'slow-reader')
 
   const { position } = bob.view
-  expect(bob.resumes(room).hears('logged')[0]?.position).toBe(position + 1)
-  expect(carol.hears('left')).toEqual([])
+  expect(bob.resumes(room).takeFrames('logged')[0]?.position).toBe(position + 1)
+  expect(carol.takeFrames('left')).toEqual([])
 })
 
 describe('hibernation', () => {

@@ -41,13 +41,13 @@ describe('a join', () => {
   it('makes the new member and the existing members visible to each other', () => {
     const { room, alice, carol } = meeting()
     expect(carol.view.members.size).toBe(2)
-    expect(alice.hears('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
+    expect(alice.takeFrames('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
     expectAgreement(room)
   })
 
   it('sends the new member its limits, and a ping interval that is shorter than the presence timeout', () => {
     const room = new Room({ presenceTimeoutMs: 6_000, peersMax: 7 })
-    const [welcome] = new Person('alice').joins(room).hears('welcome')
+    const [welcome] = new Person('alice').joins(room).takeFrames('welcome')
     expect(welcome).toMatchObject({
       resumed: false,
       keepAliveMs: 2_000,
@@ -66,7 +66,7 @@ describe('a join', () => {
     const { room, alice } = meeting()
     const late = new Person('late').joins(room, { version: 2 })
     expectClosed(late, 4007, 'version-mismatch')
-    expect(alice.hears('joined').length).toBe(2)
+    expect(alice.takeFrames('joined').length).toBe(2)
     expectAgreement(room)
   })
 
@@ -126,7 +126,7 @@ describe('a join', () => {
     const last = new Person('last').joins(room)
     expect(last.view.members.size).toBe(ROOM_PEERS_MAX - 1)
 
-    for (const part of last.hears('roster')) {
+    for (const part of last.takeFrames('roster')) {
       expect(encode(part).length).toBeLessThanOrEqual(33_000)
     }
 
@@ -149,19 +149,19 @@ describe('a new member’s hello', () => {
   it('reaches all current members of a small room, but not those who join later', () => {
     const { room, alice, bob } = meeting()
     for (const person of [alice, bob]) {
-      person.hears('joined')
+      person.takeFrames('joined')
     }
 
     const dave = new Person('dave').joins(room, { hello })
-    expect(dave.hears('welcome')).toMatchObject([{ greeted: true }])
+    expect(dave.takeFrames('welcome')).toMatchObject([{ greeted: true }])
 
     for (const person of [alice, bob]) {
-      expect(person.hears('joined')).toMatchObject([{ hello }])
+      expect(person.takeFrames('joined')).toMatchObject([{ hello }])
     }
 
     const late = new Person('late').joins(room)
-    expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
-    const most = Math.max(...late.hears('roster').map((part) => encode(part).length))
+    expect(late.takeFrames('welcome')).toMatchObject([{ greeted: false }])
+    const most = Math.max(...late.takeFrames('roster').map((part) => encode(part).length))
     expect(most).toBeLessThan(HELLO_BYTES_MAX)
   })
 
@@ -171,14 +171,14 @@ describe('a new member’s hello', () => {
       new Person(`${n}`).joins(room),
     )
     for (const person of people) {
-      person.hears('joined')
+      person.takeFrames('joined')
     }
 
     const late = new Person('late').joins(room, { hello })
-    expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
+    expect(late.takeFrames('welcome')).toMatchObject([{ greeted: false }])
 
     for (const person of people) {
-      expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
+      expect(person.takeFrames('joined')).toMatchObject([{ hello: new Uint8Array() }])
     }
   })
 
@@ -207,21 +207,21 @@ describe('a reconnect', () => {
     const { address, line: before } = bob
 
     for (const other of [alice, carol]) {
-      other.hears('joined')
+      other.takeFrames('joined')
     }
 
     bob.resumes(room)
-    expect(bob.hears('welcome')).toMatchObject([{ resumed: true, address }])
+    expect(bob.takeFrames('welcome')).toMatchObject([{ resumed: true, address }])
     expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
 
     for (const other of [alice, carol]) {
-      expect(other.heard.slice(-1)).not.toMatchObject([{ kind: 'left' }])
+      expect(other.received.slice(-1)).not.toMatchObject([{ kind: 'left' }])
     }
 
-    expect(carol.hears('left')).toEqual([])
+    expect(carol.takeFrames('left')).toEqual([])
     expectAgreement(room)
-    alice.tells(bob, 'still here?')
-    expect(bob.hears('relay')).toMatchObject([
+    alice.relaysTo(bob, 'still here?')
+    expect(bob.takeFrames('relay')).toMatchObject([
       { address: alice.address, payload: utf8('still here?') },
     ])
   })
@@ -229,21 +229,21 @@ describe('a reconnect', () => {
   it('with new metadata causes that metadata to be sent to the other members', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
-    expect(alice.hears('returned')).toMatchObject([{ member: { metadata: utf8('moved') } }])
+    expect(alice.takeFrames('returned')).toMatchObject([{ member: { metadata: utf8('moved') } }])
     expectAgreement(room)
   })
 
   it('within the grace period is neither a leave nor a join, even if the room is full', () => {
     const { room, alice, bob } = meeting(new Room({ peersMax: 3 }))
     const { address } = bob
-    const seen = alice.heard.length
+    const seen = alice.received.length
     bob.breaks()
     room.passes(RECONNECT_GRACE_MS - 1)
     room.host.evict()
     expectClosed(new Person('dave').joins(room), 4005, 'room-full')
 
-    expect(bob.resumes(room).hears('welcome')).toMatchObject([{ resumed: true, address }])
-    expect(alice.heard.slice(seen).map(({ kind }) => kind)).toEqual(['reconnecting', 'returned'])
+    expect(bob.resumes(room).takeFrames('welcome')).toMatchObject([{ resumed: true, address }])
+    expect(alice.received.slice(seen).map(({ kind }) => kind)).toEqual(['reconnecting', 'returned'])
     expectAgreement(room)
   })
 
@@ -263,7 +263,7 @@ describe('a reconnect', () => {
     const credentials = new Uint8Array(CREDENTIALS_BYTES_MAX).fill(1)
     bob.resumes(room, { credentials })
 
-    expect(alice.heard.slice(-2)).toMatchObject([{ kind: 'left' }, { member: { credentials } }])
+    expect(alice.received.slice(-2)).toMatchObject([{ kind: 'left' }, { member: { credentials } }])
     expectAgreement(room)
   })
 
@@ -284,8 +284,8 @@ describe('a reconnect', () => {
     const term = room.nowMs + 5_000
     room.crashes()
 
-    expect(alice.resumes(room, { term }).hears('welcome')[0]?.connectedAtMs).toBe(term + 1)
-    const [welcome] = bob.resumes(room, { term: 2 ** 48 - 1 }).hears('welcome')
+    expect(alice.resumes(room, { term }).takeFrames('welcome')[0]?.connectedAtMs).toBe(term + 1)
+    const [welcome] = bob.resumes(room, { term: 2 ** 48 - 1 }).takeFrames('welcome')
     expect(welcome?.connectedAtMs).toBeLessThan(room.nowMs + 61_000)
   })
 
@@ -306,12 +306,12 @@ describe('a reconnect', () => {
     const alice = new Person('alice').joins(room)
 
     for (let i = 0; i < 3; i++) {
-      alice.says('much')
+      alice.broadcasts('much')
     }
 
     alice.resumes(room)
-    alice.says('more')
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited' }])
+    alice.broadcasts('more')
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'rate-limited' }])
   })
 
   it('adds a member if the session differs, so a peer can join from several tabs', () => {
@@ -320,10 +320,10 @@ describe('a reconnect', () => {
     again.peer.set(bob.peer)
     again.joins(room)
     expect([bob.isHere, again.isHere]).toEqual([true, true])
-    expect(alice.hears('left')).toEqual([])
+    expect(alice.takeFrames('left')).toEqual([])
     expectAgreement(room)
-    alice.tells(again, 'to the second tab')
-    expect([bob.hears('relay').length, again.hears('relay').length]).toEqual([0, 1])
+    alice.relaysTo(again, 'to the second tab')
+    expect([bob.takeFrames('relay').length, again.takeFrames('relay').length]).toEqual([0, 1])
     bob.closes()
     expect(again.isHere).toBe(true)
     expectAgreement(room)
@@ -364,7 +364,7 @@ describe('a leave', () => {
     'is not caused by an abandoned handshake that closes with the code %i',
     (code) => {
       const { room, bob } = meeting()
-      bob.says('hello')
+      bob.broadcasts('hello')
       room.passes(1_000)
       bob.resumes(room).closesWith(code)
       expectReconnecting(bob)
@@ -407,7 +407,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS + RECONNECT_GRACE_MS)
     const sweep = encode({ kind: 'sweep' })
     alice.sends({ kind: 'batch', frames: [sweep, sweep] })
-    expect(carol.hears('left')).toMatchObject([{ address: bob.address, reason: 'timeout' }])
+    expect(carol.takeFrames('left')).toMatchObject([{ address: bob.address, reason: 'timeout' }])
     expectAgreement(room)
   })
 
@@ -417,7 +417,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS + 1)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('there?') })
     alice.sends({ kind: 'batch', frames: [encode({ kind: 'sweep' }), relay] })
-    expect(alice.hears('undeliverable')).toEqual([
+    expect(alice.takeFrames('undeliverable')).toEqual([
       { kind: 'undeliverable', address: bob.address, reason: 'gone' },
     ])
   })
@@ -430,7 +430,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS)
     alice.sweeps()
     expect(bob.isHere).toBe(true)
-    expect(alice.hears('swept')).toHaveLength(1)
+    expect(alice.takeFrames('swept')).toHaveLength(1)
   })
 
   it('by timeout is postponed by any message, because pings can be queued behind a long upload', () => {
@@ -455,21 +455,21 @@ describe('a leave', () => {
 describe('a frame', () => {
   it('to one member reaches only that member, and carries the sender’s address', () => {
     const { alice, bob, carol } = meeting()
-    alice.tells(bob, 'hello')
+    alice.relaysTo(bob, 'hello')
     alice.sends({ kind: 'signal', address: bob.address, payload: utf8('offer') })
-    const heard = bob.heard.slice(-2)
-    expect(heard).toEqual([
+    const received = bob.received.slice(-2)
+    expect(received).toEqual([
       { kind: 'relay', address: alice.address, payload: utf8('hello') },
       { kind: 'signal', address: alice.address, payload: utf8('offer') },
     ])
-    expect([...carol.hears('relay'), ...alice.hears('relay')]).toEqual([])
+    expect([...carol.takeFrames('relay'), ...alice.takeFrames('relay')]).toEqual([])
   })
 
   it('to everyone reaches all other members', () => {
     const { alice, bob, carol } = meeting()
-    alice.says('hello all')
+    alice.broadcasts('hello all')
     const said = [{ kind: 'broadcast', address: alice.address, payload: utf8('hello all') }]
-    expect([bob.hears('broadcast'), carol.hears('broadcast'), alice.hears('broadcast')]).toEqual([
+    expect([bob.takeFrames('broadcast'), carol.takeFrames('broadcast'), alice.takeFrames('broadcast')]).toEqual([
       said,
       said,
       [],
@@ -480,7 +480,7 @@ describe('a frame', () => {
     const { room, alice, bob } = meeting()
     bob.describes('away')
     bob.metadata = Uint8Array.from(utf8('away'))
-    expect(alice.hears('metadata')).toEqual([
+    expect(alice.takeFrames('metadata')).toEqual([
       { kind: 'metadata', address: bob.address, metadata: utf8('away') },
     ])
     new Person('dave').joins(room)
@@ -494,7 +494,7 @@ describe('a frame', () => {
       encode({ kind: 'relay', address: bob.address, payload: utf8(word) }),
     )
     alice.sends({ kind: 'batch', frames })
-    expect(bob.hears('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
+    expect(bob.takeFrames('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
   })
 
   it('to a former member is undeliverable, even if its slot is taken again', () => {
@@ -506,12 +506,12 @@ describe('a frame', () => {
 
     for (const kind of ['relay', 'signal'] as const) {
       alice.sends({ kind, address, payload: utf8('bob?') })
-      expect(alice.hears('undeliverable')).toEqual([
+      expect(alice.takeFrames('undeliverable')).toEqual([
         { kind: 'undeliverable', address, reason: 'gone' },
       ])
     }
 
-    expect(dave.hears('relay')).toEqual([])
+    expect(dave.takeFrames('relay')).toEqual([])
     expect(room.host.drops.of('no-such-member')).toBe(2)
   })
 })

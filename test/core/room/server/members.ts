@@ -50,9 +50,9 @@ export class Room {
     this.host.crash()
     this.nowMs++
 
-    for (const { line } of this.people) {
-      if (line !== undefined) {
-        line.open = false
+    for (const { socket } of this.people) {
+      if (socket !== undefined) {
+        socket.open = false
       }
     }
   }
@@ -74,22 +74,22 @@ export class Room {
   }
 }
 
-interface Line extends RoomSocketPort {
+interface TestSocket extends RoomSocketPort {
   readonly session: Uint8Array
   open: boolean
   closedWith: { readonly code: number; readonly reason: string } | undefined
 }
 
-let made = 0
+let peopleCreated = 0
 
-interface JoinsAs {
+interface JoinOptions {
   metadata?: Uint8Array
   hello?: Uint8Array
   version?: number
   credentials?: Uint8Array
   /** The highest term that the person claims to know. */
   term?: number
-  /** Replaces what the person would truthfully say about its stay. */
+  /** Overrides fields of the `stay` that the person would truthfully send. */
   stay?: Partial<NonNullable<JoinFrame['stay']>>
 }
 
@@ -98,23 +98,23 @@ export class Person {
   session = new Uint8Array(16)
   metadata = new Uint8Array()
   /** The frames that were received on the current socket. */
-  heard: Frame[] = []
+  received: Frame[] = []
   view = new RosterView()
-  line: Line | undefined
+  socket: TestSocket | undefined
   #room: Room | undefined
-  #wellBehaved = true
-  #read = 0
+  #isPinging = true
+  #framesTaken = 0
   #sessions = 0
   readonly #number: number
 
-  constructor(name: string, number = ++made) {
+  constructor(name: string, number = ++peopleCreated) {
     this.peer.set(utf8(name).subarray(0, 28), 4)
     new DataView(this.peer.buffer).setUint32(0, number)
     this.#number = number
   }
 
   /** Joins with a new session, like a reloaded page. An earlier connection closes first. */
-  joins(room: Room, as: JoinsAs = {}): this {
+  joins(room: Room, options: JoinOptions = {}): this {
     if (this.#room !== undefined) {
       this.closes()
     }
@@ -127,36 +127,36 @@ export class Person {
     new DataView(this.session.buffer).setUint16(0, this.#sessions * 256 + (this.#number % 256))
     new DataView(this.session.buffer).setUint32(4, this.#number)
 
-    return this.#connects(room, as)
+    return this.#connects(room, options)
   }
 
   /** Reconnects with the same session, on a new socket. */
-  resumes(room: Room, as: JoinsAs = {}): this {
-    return this.#connects(room, as)
+  resumes(room: Room, options: JoinOptions = {}): this {
+    return this.#connects(room, options)
   }
 
   closes(): void {
-    this.#goes(true)
+    this.#disconnect({ isLeaving: true })
   }
 
   closesWith(code: number): void {
-    const line = this.line as Line
-    line.open = false
-    this.room.host.closed(line, code, this.room.nowMs)
+    const socket = this.socket as TestSocket
+    socket.open = false
+    this.room.host.closed(socket, code, this.room.nowMs)
   }
 
   breaks(): void {
-    this.#goes(false)
+    this.#disconnect({ isLeaving: false })
   }
 
   /** Stops pinging, without closing the socket. */
   vanishes(): void {
-    this.#wellBehaved = false
+    this.#isPinging = false
   }
 
   pings(): void {
-    if (this.#wellBehaved && this.line?.open === true) {
-      this.room.host.ping(this.line, this.room.nowMs)
+    if (this.#isPinging && this.socket?.open === true) {
+      this.room.host.ping(this.socket, this.room.nowMs)
     }
   }
 
@@ -165,22 +165,22 @@ export class Person {
   }
 
   sendsBytes(bytes: Uint8Array): void {
-    if (this.line?.open === true) {
-      this.room.host.message(this.line, bytes.slice(), this.room.nowMs)
+    if (this.socket?.open === true) {
+      this.room.host.message(this.socket, bytes.slice(), this.room.nowMs)
     }
   }
 
   sendsText(text: string): void {
-    if (this.line?.open === true) {
-      this.room.host.text(this.line, text, this.room.nowMs)
+    if (this.socket?.open === true) {
+      this.room.host.text(this.socket, text, this.room.nowMs)
     }
   }
 
-  tells(other: Person, text: string): void {
+  relaysTo(other: Person, text: string): void {
     this.sends({ kind: 'relay', address: other.address, payload: utf8(text) })
   }
 
-  says(text: string): void {
+  broadcasts(text: string): void {
     this.sends({ kind: 'broadcast', address: 0, payload: utf8(text) })
   }
 
@@ -210,7 +210,7 @@ export class Person {
   }
 
   get isHere(): boolean {
-    return this.line?.open === true && this.view.complete
+    return this.socket?.open === true && this.view.complete
   }
 
   get room(): Room {
@@ -222,14 +222,14 @@ export class Person {
   }
 
   /** Returns the frames of the given kind that have arrived since the last call. */
-  hears<Kind extends FrameKind>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
-    const fresh = this.heard.slice(this.#read)
-    this.#read = this.heard.length
+  takeFrames<Kind extends FrameKind>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
+    const fresh = this.received.slice(this.#framesTaken)
+    this.#framesTaken = this.received.length
     return fresh.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
   }
 
   knew(address: number): boolean {
-    return this.heard.some((frame) => {
+    return this.received.some((frame) => {
       if (frame.kind === 'joined') {
         return frame.member.address === address
       }
@@ -238,82 +238,83 @@ export class Person {
     })
   }
 
-  #connects(room: Room, as: JoinsAs): this {
+  #connects(room: Room, options: JoinOptions): this {
     this.#room = room
 
     if (!room.people.includes(this)) {
       room.people.push(this)
     }
 
-    const { line, heard, view, metadata, session } = this
-    const before = { line, heard, view, metadata, session: line?.session ?? session }
-    this.#wellBehaved = true
-    this.metadata = Uint8Array.from(as.metadata ?? metadata)
-    this.heard = []
-    this.#read = 0
+    const { socket, received, view, metadata, session } = this
+    const before = { socket, received, view, metadata, session: socket?.session ?? session }
+
+    this.#isPinging = true
+    this.metadata = Uint8Array.from(options.metadata ?? metadata)
+    this.received = []
+    this.#framesTaken = 0
     this.view = new RosterView()
 
-    const version = as.version ?? WIRE_VERSION
-    const { hello = new Uint8Array(), credentials = new Uint8Array(), term = 0 } = as
-    const logId = line?.session === session ? view.logId : 0
+    const version = options.version ?? WIRE_VERSION
+    const { hello = new Uint8Array(), credentials = new Uint8Array(), term = 0 } = options
+    const logId = socket?.session === session ? view.logId : 0
     const join: JoinFrame = {
       kind: 'join',
       version,
       peer: this.peer,
       session,
       hello,
-      stay: { logId, position: view.position, audience: 0, term, credentials, ...as.stay },
+      stay: { logId, position: view.position, audience: 0, term, credentials, ...options.stay },
       metadata: this.metadata,
     }
 
-    this.line = this.#newLine()
-    room.host.connect(this.line, join, room.nowMs)
+    this.socket = this.#createSocket()
+    room.host.connect(this.socket, join, room.nowMs)
 
     // After a refused join, the person keeps its previous connection if that is still open.
-    if (!this.line.open && line?.open === true) {
+    if (!this.socket.open && socket?.open === true) {
       Object.assign(this, before)
     }
 
     return this
   }
 
-  #newLine(): Line {
-    const { heard, view, session } = this
-    const line: Line = {
+  #createSocket(): TestSocket {
+    const { received, view, session } = this
+    const socket: TestSocket = {
       session,
       open: true,
       closedWith: undefined,
       send: (message) => {
-        if (!line.open) {
+        if (!socket.open) {
           return
         }
 
         for (const frame of framesOf(message.slice()).map(decode)) {
-          heard.push(frame)
+          received.push(frame)
           view.receive(frame)
         }
       },
       close: (code, reason) => {
-        if (!line.open) {
+        if (!socket.open) {
           return
         }
 
-        line.open = false
-        line.closedWith = { code, reason }
+        socket.open = false
+        socket.closedWith = { code, reason }
       },
     }
 
-    return line
+    return socket
   }
 
-  #goes(clean: boolean): void {
-    const { line } = this
-    if (line === undefined || !line.open) {
+  #disconnect({ isLeaving }: { isLeaving: boolean }): void {
+    const { socket } = this
+    if (socket === undefined || !socket.open) {
       return
     }
 
-    line.open = false
-    this.room.host.gone(line, clean, this.room.nowMs)
+    socket.open = false
+    this.room.host.gone(socket, isLeaving, this.room.nowMs)
   }
 }
 
@@ -327,7 +328,7 @@ export function expectGone(person: Person, reason: LeftReason): void {
       continue // the other member joined after this person had left
     }
 
-    expect(other.hears('left')).toContainEqual(expect.objectContaining({ address, reason }))
+    expect(other.takeFrames('left')).toContainEqual(expect.objectContaining({ address, reason }))
   }
 }
 
@@ -338,14 +339,14 @@ export function expectReconnecting(person: Person): void {
 }
 
 export function expectClosed(person: Person, code: number, reason: string): void {
-  expect(person.heard.at(-1)).toEqual({
+  expect(person.received.at(-1)).toEqual({
     kind: 'refusal',
     code: reason,
     refusedType: 0,
     retryAfterMs: 0,
   })
 
-  expect(person.line?.closedWith).toEqual({ code, reason })
+  expect(person.socket?.closedWith).toEqual({ code, reason })
 }
 
 /**
@@ -355,8 +356,8 @@ export function expectClosed(person: Person, code: number, reason: string): void
 export function expectAgreement(room: Room): void {
   const present = room.present()
   for (const person of present) {
-    const truth = present.filter((other) => other !== person).map(describeMember)
-    expect(person.view.peers()).toEqual(truth.sort())
+    const expected = present.filter((other) => other !== person).map(describeMember)
+    expect(person.view.peers()).toEqual(expected.sort())
   }
 
   expect(room.host.count).toBe(present.length)

@@ -26,16 +26,16 @@ const size = fc.oneof(
  * Generates a frame for the room. If the frame has a recipient, it uses one of that person's
  * current or former addresses.
  */
-const say = fc.oneof(
-  fc.record({ say: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
-  fc.record({ say: fc.constant('broadcast'), bytes: size }),
-  fc.record({ say: fc.constant('append'), bytes: fc.nat(20) }),
-  fc.record({ say: fc.constant('metadata'), metadata }),
-  fc.record({ say: fc.constant('sweep') }),
-  fc.record({ say: fc.constant('drained'), bytes: fc.nat(UNREAD_BYTES_MAX) }),
-  fc.record({ say: fc.constant('garbage'), garbage: frameLike }),
+const framePlan = fc.oneof(
+  fc.record({ kind: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
+  fc.record({ kind: fc.constant('broadcast'), bytes: size }),
+  fc.record({ kind: fc.constant('append'), bytes: fc.nat(20) }),
+  fc.record({ kind: fc.constant('metadata'), metadata }),
+  fc.record({ kind: fc.constant('sweep') }),
+  fc.record({ kind: fc.constant('drained'), bytes: fc.nat(UNREAD_BYTES_MAX) }),
+  fc.record({ kind: fc.constant('garbage'), garbage: frameLike }),
 )
-type Say = typeof say extends fc.Arbitrary<infer Value> ? Value : never
+type FramePlan = typeof framePlan extends fc.Arbitrary<infer Value> ? Value : never
 
 export const step = fc.oneof(
   {
@@ -55,7 +55,7 @@ export const step = fc.oneof(
     arbitrary: fc.record({
       does: fc.constant('say'),
       who,
-      frame: say,
+      frame: framePlan,
       times: fc.constantFrom(1, 1, 1, 3, 90),
     }),
   },
@@ -64,7 +64,7 @@ export const step = fc.oneof(
     arbitrary: fc.record({
       does: fc.constant('batch'),
       who,
-      frames: fc.array(say, { maxLength: 6 }),
+      frames: fc.array(framePlan, { maxLength: 6 }),
     }),
   },
   {
@@ -118,19 +118,19 @@ export class Conversation {
 
       case 'say':
         for (let i = 0; i < step.times; i++) {
-          person.sendsBytes(this.#bytesOf(step.frame))
+          person.sendsBytes(this.#encode(step.frame))
         }
-        return this.#believe(person, [step.frame])
+        return this.#syncMetadata(person, [step.frame])
 
       case 'batch':
         // A frame's length must fit into two bytes. Even a frame of that maximum length makes the
         // batch too large for the room.
         person.sends({
           kind: 'batch',
-          frames: step.frames.map((frame) => this.#bytesOf(frame).subarray(0, 0xffff)),
+          frames: step.frames.map((frame) => this.#encode(frame).subarray(0, 0xffff)),
         })
 
-        return this.#believe(person, step.frames)
+        return this.#syncMetadata(person, step.frames)
     }
 
     if (person.view.address !== undefined) {
@@ -154,32 +154,32 @@ export class Conversation {
     return step.does === 'text' ? { messages: 1, frames: 1 } : { messages: 0, frames: 0 }
   }
 
-  #bytesOf(said: Say): Uint8Array {
-    if (said.say === 'garbage') {
-      return Uint8Array.from(said.garbage)
+  #encode(plan: FramePlan): Uint8Array {
+    if (plan.kind === 'garbage') {
+      return Uint8Array.from(plan.garbage)
     }
 
-    return encode(this.#frameOf(said))
+    return encode(this.#toFrame(plan))
   }
 
-  #frameOf(said: Exclude<Say, { say: 'garbage' }>): Frame {
-    switch (said.say) {
+  #toFrame(plan: Exclude<FramePlan, { kind: 'garbage' }>): Frame {
+    switch (plan.kind) {
       case 'relay':
       case 'signal': {
-        const had = this.addresses[said.to]!
-        const address = had.at(-1 - said.past) ?? had.at(-1) ?? 0x0007_0707
-        return { kind: said.say, address, payload: new Uint8Array(said.bytes) }
+        const addresses = this.addresses[plan.to]!
+        const address = addresses.at(-1 - plan.past) ?? addresses.at(-1) ?? 0x0007_0707
+        return { kind: plan.kind, address, payload: new Uint8Array(plan.bytes) }
       }
       case 'broadcast':
-        return { kind: 'broadcast', address: 0, payload: new Uint8Array(said.bytes) }
+        return { kind: 'broadcast', address: 0, payload: new Uint8Array(plan.bytes) }
       case 'append':
-        return { kind: 'append', token: 1, payload: new Uint8Array(said.bytes) }
+        return { kind: 'append', token: 1, payload: new Uint8Array(plan.bytes) }
       case 'metadata':
-        return { kind: 'metadata', address: 0, metadata: Uint8Array.from(said.metadata) }
+        return { kind: 'metadata', address: 0, metadata: Uint8Array.from(plan.metadata) }
       case 'sweep':
         return { kind: 'sweep' }
       case 'drained':
-        return { kind: 'drained', bytes: said.bytes }
+        return { kind: 'drained', bytes: plan.bytes }
     }
   }
 
@@ -187,11 +187,11 @@ export class Conversation {
    * If the room accepted new metadata, updates the person's expected metadata, which the other
    * members' views must then match.
    */
-  #believe(person: Person, said: readonly Say[]): void {
-    const own = said.some(({ say }) => say === 'metadata' || say === 'garbage')
-    const taken = own ? this.room.metadataOf(person) : undefined
-    if (taken !== undefined) {
-      person.metadata = Uint8Array.from(taken)
+  #syncMetadata(person: Person, plans: readonly FramePlan[]): void {
+    const mayHaveChanged = plans.some(({ kind }) => kind === 'metadata' || kind === 'garbage')
+    const accepted = mayHaveChanged ? this.room.metadataOf(person) : undefined
+    if (accepted !== undefined) {
+      person.metadata = Uint8Array.from(accepted)
     }
   }
 }

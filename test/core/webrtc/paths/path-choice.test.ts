@@ -7,12 +7,12 @@ import {
   RELAY_CENTS,
 } from '../../../../protocol/core/webrtc/paths/limits.ts'
 import { COMPARE_EVERY_MS } from '../../../../protocol/core/webrtc/paths/path-choice.ts'
-import { FAIR, seeded, World } from '../../link/simulation.ts'
+import { GOOD_PATH, seeded, World } from '../../link/simulation.ts'
 
 function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {
-  world.weather = {
-    webrtc: { ...FAIR, delayMs: webrtcMs / 2 },
-    relay: { ...FAIR, delayMs: relayMs / 2 },
+  world.conditions = {
+    webrtc: { ...GOOD_PATH, delayMs: webrtcMs / 2 },
+    relay: { ...GOOD_PATH, delayMs: relayMs / 2 },
   }
 }
 
