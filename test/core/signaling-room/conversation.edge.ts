@@ -2,7 +2,7 @@
 // conditions and compare the results.
 
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
-import { addressOf } from '../../../protocol/core/wire/member-address.ts'
+import { memberAddress } from '../../../protocol/core/wire/member-address.ts'
 import { allSettled, RoomSocket } from '../../support/edge/socket.ts'
 
 export type Step =
@@ -38,7 +38,7 @@ export class Conversation {
   readonly #present: (RoomSocket | undefined)[] = Array(PEOPLE).fill(undefined)
   readonly #sessions: number[] = Array(PEOPLE).fill(0)
   readonly #addresses: number[] = Array.from({ length: PEOPLE }, (_, i) =>
-    addressOf(i, secretOf(i, 1)),
+    memberAddress(i, secretOf(i, 1)),
   )
 
   constructor(room: string) {

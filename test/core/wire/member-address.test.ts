@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { addressOf, slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { memberAddress, slotOf } from '../../../protocol/core/wire/member-address.ts'
 
 it('a member address contains its slot, for any session', () => {
   fc.assert(
@@ -11,7 +11,7 @@ it('a member address contains its slot, for any session', () => {
       fc.integer({ min: 0, max: 0xffff }),
       fc.uint8Array({ minLength: 8, maxLength: 8 }),
       (slot, session) => {
-        const address = addressOf(slot, session)
+        const address = memberAddress(slot, session)
         expect(slotOf(address)).toBe(slot)
         expect(address).toBe(slot * 0x1_0000 + session[0]! * 0x100 + session[1]!)
       },

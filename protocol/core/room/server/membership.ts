@@ -12,7 +12,7 @@ import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
-import { addressOf } from '../../wire/member-address.ts'
+import { memberAddress } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
 import type {
@@ -136,7 +136,7 @@ export class Membership {
 
     // Copy the fields, because views would keep the whole join in memory, including its hello.
     const entry: RosterMember = {
-      address: addressOf(this.#freeSlot(), join.session),
+      address: memberAddress(this.#freeSlot(), join.session),
       peer: join.peer.slice(),
       session: join.session.slice(),
       joinPosition: this.#state.position + 1,
