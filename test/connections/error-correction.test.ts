@@ -30,7 +30,10 @@ describe('datagrams on a direct path', () => {
     for (let i = 0; i < count; i++) {
       const isLost = random() < loss
       world.passes = (from, frame) => !isLost || from === world.b || frame.kind !== 'linkDatagram'
-      world.dispatch(world.a, { kind: 'datagram', data: new TextEncoder().encode(`${world.nowMs}`) })
+      world.dispatch(world.a, {
+        kind: 'datagram',
+        data: new TextEncoder().encode(`${world.nowMs}`),
+      })
       world.after(16)
     }
 

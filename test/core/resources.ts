@@ -11,7 +11,13 @@ export const LINK: Resources = [
   { '#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
 ]
 
-export const STREAMS: Resources = ['#streams', '#localCount', '#unsettled', '#unsettledBytes', 'wakeAtMs']
+export const STREAMS: Resources = [
+  '#streams',
+  '#localCount',
+  '#unsettled',
+  '#unsettledBytes',
+  'wakeAtMs',
+]
 
 export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
 

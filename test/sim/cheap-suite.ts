@@ -101,12 +101,16 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
         const publicKey = checksum([seed], sizes.kemPublicKey)
         return {
           publicKey,
-          decapsulate: async (ciphertext) => checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]),
+          decapsulate: async (ciphertext) =>
+            checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]),
         }
       },
       async encapsulate(publicKey) {
         const ciphertext = checksum([random(8)], sizes.kemCiphertext)
-        return { ciphertext, sharedSecret: checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]) }
+        return {
+          ciphertext,
+          sharedSecret: checksum([withoutPadding(publicKey), withoutPadding(ciphertext)]),
+        }
       },
     },
     signatures: identitySignatures(hash, cheapMlDsa(sizes), cheapEd25519),
@@ -126,7 +130,10 @@ function cheapMlDsa(sizes: KeySizes): MlDsa {
     },
     verify: async (publicKey, context, message, signature) =>
       signature.length === sizes.signature &&
-      equalBytes(checksum([withoutPadding(publicKey), context, message]), withoutPadding(signature)),
+      equalBytes(
+        checksum([withoutPadding(publicKey), context, message]),
+        withoutPadding(signature),
+      ),
   }
 }
 

@@ -324,7 +324,8 @@ export class Client {
     const listener: LinkListener = {
       delivered: (lane, data) => this.#listener.delivered(this, id, lane, data),
       settled: (token, outcome) => this.#listener.settled(this, token, outcome),
-      relay: (payload) => this.#dispatch({ kind: 'relay', to: id, payload: withHeaderSpace(payload) }),
+      relay: (payload) =>
+        this.#dispatch({ kind: 'relay', to: id, payload: withHeaderSpace(payload) }),
       canRelay: () => this.machine.canReach(id),
       newEpoch: () => {
         // The epoch is the time in seconds. A second link within the same second gets the next
@@ -337,7 +338,11 @@ export class Client {
     const name = `${this.name}→${id.slice(-8)}`
     const keys = this.#keys
     const link = keys
-      ? createEncryptedLink(this, { world: this.#world, name, member, room: this.#room, keys }, listener)
+      ? createEncryptedLink(
+          this,
+          { world: this.#world, name, member, room: this.#room, keys },
+          listener,
+        )
       : new LinkHost(this.#world, name, listener)
 
     this.links.set(id, link)

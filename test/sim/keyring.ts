@@ -81,7 +81,12 @@ export class Keyring {
       }
     }
 
-    return { suite: this.#suite, identity, deliverUnreliably, onLink: (link) => this.links.push(link) }
+    return {
+      suite: this.#suite,
+      identity,
+      deliverUnreliably,
+      onLink: (link) => this.links.push(link),
+    }
   }
 }
 
@@ -102,7 +107,11 @@ interface LinkSetup {
   readonly keys: ClientKeys
 }
 
-export function createEncryptedLink(client: LinkOwner, setup: LinkSetup, listener: LinkListener): EncryptedLink {
+export function createEncryptedLink(
+  client: LinkOwner,
+  setup: LinkSetup,
+  listener: LinkListener,
+): EncryptedLink {
   const { world, name, member, room, keys } = setup
   const { suite, identity, deliverUnreliably } = keys
   const { connectionId: id, peer } = member

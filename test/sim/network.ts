@@ -172,7 +172,9 @@ export class ConnectionEnd {
     this.#inFlight.length = 0
     this.#isSilent = true
     const { world } = this.#network
-    world.after(this.#network.delayMs(this.#peer, this.#name), () => this.#end(CLOSE_ABNORMAL, '', false))
+    world.after(this.#network.delayMs(this.#peer, this.#name), () =>
+      this.#end(CLOSE_ABNORMAL, '', false),
+    )
   }
 
   get silent(): boolean {

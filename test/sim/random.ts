@@ -58,7 +58,10 @@ export class Random {
   /** Returns `count` different entries, in random order. */
   sample<T>(list: readonly T[], count: number): T[] {
     const remaining = [...list]
-    return Array.from({ length: count }, () => remaining.splice(this.below(remaining.length), 1)[0] as T)
+    return Array.from(
+      { length: count },
+      () => remaining.splice(this.below(remaining.length), 1)[0] as T,
+    )
   }
 
   /** Returns an exponentially distributed value, such as the time between independent events. */

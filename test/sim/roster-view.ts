@@ -68,7 +68,10 @@ export class RosterView {
         return this.#returned(frame.member)
 
       case 'metadata':
-        this.members.set(frame.address, { ...this.#requireMember(frame.address), metadata: frame.metadata })
+        this.members.set(frame.address, {
+          ...this.#requireMember(frame.address),
+          metadata: frame.metadata,
+        })
         return
 
       case 'relay':

@@ -22,7 +22,11 @@ import {
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
-import { type Handover, type LinkMessage, newHandover } from '../../../protocol/core/room/delivery/outbox-state.ts'
+import {
+  type Handover,
+  type LinkMessage,
+  newHandover,
+} from '../../../protocol/core/room/delivery/outbox-state.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'

@@ -475,7 +475,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #createReceivingLane(lane: Lane, position: Acknowledgement): ReceivingLane {
-    return new ReceivingLane(position, this.#unread[lane], { needsVerdicts: this.#hasVerdicts(lane) })
+    return new ReceivingLane(position, this.#unread[lane], {
+      needsVerdicts: this.#hasVerdicts(lane),
+    })
   }
 
   #hasVerdicts(lane: Lane): boolean {

@@ -76,7 +76,11 @@ export class ReceivingLane {
    */
   #rejected: RejectedMessage[]
 
-  constructor({ next, rejected }: Acknowledgement, unread: UnreadBytes, { needsVerdicts = false } = {}) {
+  constructor(
+    { next, rejected }: Acknowledgement,
+    unread: UnreadBytes,
+    { needsVerdicts = false } = {},
+  ) {
     this.#next = next
     this.#rejected = [...rejected]
     this.#unread = unread

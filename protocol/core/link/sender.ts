@@ -394,7 +394,9 @@ export class SendingLane {
   /** Returns when to call `expire`. The time may be early, but is never late. */
   nextDeadlineMs(): number | undefined {
     const hasMessages = this.inFlight.length > 0 || this.#waiting.length > 0
-    return hasMessages && Number.isFinite(this.#earliestDeadlineMs) ? this.#earliestDeadlineMs : undefined
+    return hasMessages && Number.isFinite(this.#earliestDeadlineMs)
+      ? this.#earliestDeadlineMs
+      : undefined
   }
 
   /**

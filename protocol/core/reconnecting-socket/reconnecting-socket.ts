@@ -249,7 +249,12 @@ export class ReconnectingSocket {
   /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
     if (this.#state === 'joined') {
-      return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongDeadlineMs, this.#renewPassAtMs)
+      return Math.min(
+        this.#pingAtMs,
+        this.#earlyPingAtMs,
+        this.#pongDeadlineMs,
+        this.#renewPassAtMs,
+      )
     }
 
     return Math.min(this.#stateEndsAtMs, this.#giveUpAtMs)

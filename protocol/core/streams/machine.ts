@@ -557,7 +557,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       mineBelow: this.#nextLocalId,
       yoursBelow: this.#nextRemoteId,
     }
-    const wasUsed = this.#nextLocalId > 1 || this.#nextRemoteId > 1 || this.#peerInstance !== undefined
+    const wasUsed =
+      this.#nextLocalId > 1 || this.#nextRemoteId > 1 || this.#peerInstance !== undefined
     this.#builder.over = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }

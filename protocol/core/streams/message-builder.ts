@@ -162,7 +162,11 @@ export class MessageBuilder {
    * stream's `open` frame must come first.
    */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
-    for (let stream = this.#controlQueue.at(0); stream !== undefined; stream = this.#controlQueue.at(0)) {
+    for (
+      let stream = this.#controlQueue.at(0);
+      stream !== undefined;
+      stream = this.#controlQueue.at(0)
+    ) {
       if (freeBytes(writer) < CONTROL_BYTES_MAX) {
         return false
       }

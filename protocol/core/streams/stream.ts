@@ -95,7 +95,9 @@ export class Stream {
 
   /** True if the application should wait before it writes more. */
   get isFull(): boolean {
-    return this.#pendingBytes + this.#pending.length * PIECE_OVERHEAD_BYTES > STREAM_PENDING_BYTES_MAX
+    return (
+      this.#pendingBytes + this.#pending.length * PIECE_OVERHEAD_BYTES > STREAM_PENDING_BYTES_MAX
+    )
   }
 
   get sendableBytes(): number {

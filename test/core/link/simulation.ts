@@ -156,7 +156,14 @@ export class World {
     const token = ++this.#tokens
     const { lane = 'control', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
-    this.dispatch(from, { kind: 'send', token, lane, data, priority, deadlineMs: this.nowMs + ttlMs })
+    this.dispatch(from, {
+      kind: 'send',
+      token,
+      lane,
+      data,
+      priority,
+      deadlineMs: this.nowMs + ttlMs,
+    })
 
     return token
   }

@@ -124,7 +124,11 @@ export abstract class SocketScenario<Owner extends SocketMachine<Input, Effect>,
         this.passesWanted++
 
         if (this.passes === 'given') {
-          this.dispatch({ kind: 'pass', pass: `pass ${this.passesWanted}`, renewAtMs: this.renewAtMs })
+          this.dispatch({
+            kind: 'pass',
+            pass: `pass ${this.passesWanted}`,
+            renewAtMs: this.renewAtMs,
+          })
         }
 
         return

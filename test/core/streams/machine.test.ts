@@ -7,7 +7,7 @@ import {
   STREAM_WINDOW_BYTES_MIN,
 } from '../../../protocol/core/streams/stream.ts'
 import { seeded } from '../link/simulation.ts'
-import { type TrackedStream, type StreamsPeer, StreamsWorld } from './simulation.ts'
+import { type StreamsPeer, StreamsWorld, type TrackedStream } from './simulation.ts'
 
 let streams: StreamsWorld
 let a: StreamsPeer
@@ -157,7 +157,8 @@ describe('a stream', () => {
     streams.world.after(100)
     expect(knows(a, id).out).toMatchObject({
       acknowledged: false,
-      failed: [{ why: 'stop', code: 9 }, {}],
+      writerFailure: { why: 'stop', code: 9 },
+      readerFailure: {},
     })
   })
 
@@ -283,7 +284,8 @@ describe('after a lost link', () => {
     expect(knows(b, fresh).in.received).toBe(77)
 
     // This stream was still in transit when the link failed, so it is not lost.
-    expect(knows(a, early).in.failed).toEqual([undefined, undefined])
+    expect(knows(a, early).in.writerFailure).toBeUndefined()
+    expect(knows(a, early).in.readerFailure).toBeUndefined()
   })
 
   it('a peer’s reload ends all old streams on both sides, and new ones work', () => {

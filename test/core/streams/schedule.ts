@@ -24,7 +24,12 @@ export function runSchedule(seed: number): void {
   const { world, a, b } = streams
 
   const loss = pick([0, 0.05, 0.3]) ?? 0
-  const conditions = { delayMs: below(300), jitterMs: below(200), loss, repeat: pick([0, 0.2]) ?? 0 }
+  const conditions = {
+    delayMs: below(300),
+    jitterMs: below(200),
+    loss,
+    repeat: pick([0, 0.2]) ?? 0,
+  }
   world.conditions = { relay: conditions, webrtc: conditions }
   world.opens('relay')
 

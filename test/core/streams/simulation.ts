@@ -434,6 +434,13 @@ export class StreamsWorld {
     theirs.in.known = true
     theirs.out.known = true
 
-    return { key: theirs.key, label, generation, out: theirs.in, in: theirs.out, drained: { count: 0 } }
+    return {
+      key: theirs.key,
+      label,
+      generation,
+      out: theirs.in,
+      in: theirs.out,
+      drained: { count: 0 },
+    }
   }
 }

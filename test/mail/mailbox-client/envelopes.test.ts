@@ -57,7 +57,9 @@ describe('a mailbox client that receives envelopes', () => {
 describe('a mailbox client that acknowledges envelopes', () => {
   it('sends all acknowledgements from one turn of the event loop in one frame', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3))
-    scene.dispatch({ kind: 'ack', ids: [idOf(2)] }).dispatch({ kind: 'ack', ids: [idOf(1), idOf(3)] })
+    scene
+      .dispatch({ kind: 'ack', ids: [idOf(2)] })
+      .dispatch({ kind: 'ack', ids: [idOf(1), idOf(3)] })
     expect(scene.acked).toEqual([])
     scene.dispatch({ kind: 'endOfTurn' }).dispatch({ kind: 'endOfTurn' })
     expect([scene.acked, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
@@ -65,7 +67,9 @@ describe('a mailbox client that acknowledges envelopes', () => {
 
   it('acknowledges each id once, including the ids of envelopes that it never received', () => {
     const scene = ownerSocket().says(envelopeFrame(1))
-    scene.dispatch({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).dispatch({ kind: 'endOfTurn' })
+    scene
+      .dispatch({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] })
+      .dispatch({ kind: 'endOfTurn' })
     expect(scene.acked).toEqual([[1, 9]])
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([0, 0])
   })

@@ -205,7 +205,10 @@ describe('a mailbox client that receives messages', () => {
 
   it.each(never)('drops and counts an unexpected frame: $kind', (frame) => {
     const scene = ownerSocket().says(frame)
-    expect([scene.events, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
+    expect([scene.events, scene.machine.state]).toEqual([
+      ['ready 3 50', 'drop unexpected'],
+      'joined',
+    ])
   })
 
   it.each([envelopeFrame(1), { kind: 'prekeysLeft', left: 1 } as const])(
@@ -224,7 +227,10 @@ describe('a mailbox client that receives messages', () => {
     const scene = ownerSocket()
     scene.sends(encode({ kind: 'left', position: 1, address: 1, reason: 'closed' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
-    expect([scene.events, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
+    expect([scene.events, scene.machine.state]).toEqual([
+      ['ready 3 50', 'drop unexpected'],
+      'joined',
+    ])
   })
 
   it.each([

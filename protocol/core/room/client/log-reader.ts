@@ -92,7 +92,13 @@ export class LogReader {
     const awaited = this.roster.awaited()
     const unreachable = awaited.map((member): RosterChange => ({ kind: 'reachChanged', member }))
 
-    return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...reconciled, ...unreachable]
+    return [
+      { kind: 'resumed', resumption },
+      ...replayed,
+      ...described,
+      ...reconciled,
+      ...unreachable,
+    ]
   }
 
   /** Applies a frame that arrives after we have entered the room. */

@@ -430,7 +430,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    return this.roster.size > 0 && this.#config.random() * (this.roster.presentCount + 1) <= SWEEPERS
+    return (
+      this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
+    )
   }
 
   #ping(socket: number): void {
@@ -461,7 +463,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  #receiveMessage(message: Extract<RoomClientInput, { kind: 'socketMessage' }>, nowMs: number): void {
+  #receiveMessage(
+    message: Extract<RoomClientInput, { kind: 'socketMessage' }>,
+    nowMs: number,
+  ): void {
     const { socket, bytes, receivedAtMs = nowMs } = message
     if (!this.#socket.received(socket)) {
       return
@@ -699,13 +704,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
     // a little early when we are sending anyway.
     const isSending = this.#sendAtMs <= nowMs
-    const everyMemberSweeps = this.roster.presentCount < SWEEPERS
+    const everyMemberSweeps = this.roster.present < SWEEPERS
     if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)
     }
 
-    const memberCount = this.roster.presentCount + 1
+    const memberCount = this.roster.present + 1
     const limit = this.#window.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {

@@ -9,7 +9,12 @@ import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
-import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, FRAME_LENGTH_BYTES, messagesOf } from '../../wire/batch.ts'
+import {
+  BATCH_FRAMES_MAX,
+  FRAME_LENGTH_BYTES,
+  MESSAGE_BYTES_MAX,
+  messagesOf,
+} from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { extraByteCost, extraTokenCost } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'

@@ -361,7 +361,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   /** If a message has arrived both ways, the copy from the link is the one that is kept. */
-  #add(stream: IncomingStream<Message>, arrival: Omit<WaitingMessage<Message>, 'arrivedAtMs'>): void {
+  #add(
+    stream: IncomingStream<Message>,
+    arrival: Omit<WaitingMessage<Message>, 'arrivedAtMs'>,
+  ): void {
     const waiting = { ...arrival, arrivedAtMs: this.#nowMs }
     const known = stream.waitingByNumber.get(waiting.number)
     if (known === undefined) {
@@ -431,7 +434,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  #takeHead(stream: IncomingStream<Message>, { number, source, message, cost }: WaitingMessage<Message>): void {
+  #takeHead(
+    stream: IncomingStream<Message>,
+    { number, source, message, cost }: WaitingMessage<Message>,
+  ): void {
     stream.removeHead()
     this.#waitingBytes -= cost
 

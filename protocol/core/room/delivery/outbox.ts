@@ -28,20 +28,20 @@ import {
 } from './messages.ts'
 import {
   type AppendAttempt,
-  remainingBlockers,
   copyForHandover,
   findBlockers,
   HANDED_OVER,
   type Handover,
   hasFailedCopy,
   hasPendingCopy,
-  type RetainedMessage,
   type LinkMessage,
-  type OutboxMember,
   memberStream,
-  othersMayLack,
-  type SendRequest,
+  type OutboxMember,
   type OutgoingStream,
+  othersMayLack,
+  type RetainedMessage,
+  remainingBlockers,
+  type SendRequest,
 } from './outbox-state.ts'
 
 /**
@@ -492,7 +492,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     const member = this.#members.get(sent.member)
-    const wasPending = member !== undefined && memberStream(member, sent.stream).pending.delete(sent)
+    const wasPending =
+      member !== undefined && memberStream(member, sent.stream).pending.delete(sent)
     if (!wasPending) {
       return
     }

@@ -14,7 +14,7 @@ import { NEVER } from '../../base/units.ts'
 import { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { Fetch } from './fetch.ts'
-import { sendDeadlineMs, type Epoch, type KeyStore } from './key-store.ts'
+import { type Epoch, type KeyStore, sendDeadlineMs } from './key-store.ts'
 import {
   DISAGREEMENT_PATIENCES,
   DISTRUST_MS,
@@ -26,7 +26,7 @@ import {
   SILENCE_PATIENCES,
   UNEXPECTED_EPOCH_RATE,
 } from './limits.ts'
-import type { ObservedMember, MemberEntry, MemberTable } from './members.ts'
+import type { MemberEntry, MemberTable, ObservedMember } from './members.ts'
 import { CURRENT } from './messages.ts'
 import { isAfter } from './position.ts'
 import type { LogPosition } from './types.ts'
@@ -233,7 +233,9 @@ export class Epochs {
     const isFirst = fetch !== undefined && fetch === this.#firstFetch
     const usable = this.#store.usable(nowMs)
     const isWorse =
-      isExpiring(epoch, nowMs) && usable !== undefined && sendDeadlineMs(epoch) < sendDeadlineMs(usable)
+      isExpiring(epoch, nowMs) &&
+      usable !== undefined &&
+      sendDeadlineMs(epoch) < sendDeadlineMs(usable)
     if (epoch.state === 'spare' && (isFirst || isAnnounced) && !isWorse) {
       this.#adopt(epoch, nowMs)
     }
@@ -364,7 +366,9 @@ export class Epochs {
     const pendingEndsAtMs = (this.#pendingEpoch?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
 
     const isDue =
-      !waitsForKey && this.#isDueOrSchedule(pendingEndsAtMs, nowMs) && this.#isDueOrSchedule(this.#dueAtMs(), nowMs)
+      !waitsForKey &&
+      this.#isDueOrSchedule(pendingEndsAtMs, nowMs) &&
+      this.#isDueOrSchedule(this.#dueAtMs(), nowMs)
     if (!isDue) {
       this.#turn = undefined
       return false

@@ -9,7 +9,7 @@ import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
 import { NEVER } from '../../base/units.ts'
 import { CHILDREN_PER_MEMBER, FETCH_PATIENCES } from './limits.ts'
-import { nearestAncestor, type MemberEntry } from './members.ts'
+import { type MemberEntry, nearestAncestor } from './members.ts'
 import type { LogPosition } from './types.ts'
 
 /** The number of requests that fit into a fetch. The next would be due just as the fetch fails. */

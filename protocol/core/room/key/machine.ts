@@ -12,7 +12,7 @@ import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
-import { Epochs, type EpochContext } from './epochs.ts'
+import { type EpochContext, Epochs } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
 import { NO_KEY } from './frames.ts'
 import { KeyServer, type ServerEffect } from './key-server.ts'
@@ -292,7 +292,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
-  #memberLeft({ member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>, nowMs: number): void {
+  #memberLeft(
+    { member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>,
+    nowMs: number,
+  ): void {
     // A leave that we learn of when we reconnect may be as old as our interruption.
     const leftAtMs = Math.min(atMs, this.#interruptedAtMs)
     const excludedAtMs = this.#members.remove(member, leftAtMs, isRevoked)

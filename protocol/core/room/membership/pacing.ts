@@ -52,14 +52,11 @@ export class LinkPacer {
 
   /** Infinity if there is nothing to send. */
   get dueAtMs(): number {
-    switch (this.#state) {
-      case 'changed':
-        return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
-      case 'unconfirmed':
-        return this.#reliableAtMs + RELIABLE_INTERVAL_MS
-      case 'settled':
-        return NEVER
+    if (this.#state === 'changed') {
+      return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
     }
+
+    return this.#state === 'unconfirmed' ? this.#reliableAtMs + RELIABLE_INTERVAL_MS : NEVER
   }
 
   /** Returns how to send the presence now, or undefined if it is not due. */

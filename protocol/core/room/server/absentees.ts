@@ -90,7 +90,7 @@ export class Absentees {
       return false
     }
 
-    if (!this.#useAllowance(witness, endpoint.peer)) {
+    if (!this.#spendAllowance(witness, endpoint.peer)) {
       return false
     }
 
@@ -111,7 +111,7 @@ export class Absentees {
    * Each witness has its own allowance, so that invented endpoints do not displace real ones. A ban
    * does not refill it, which limits the key changes that a witness forces by naming a banned peer.
    */
-  #useAllowance(witness: Member, peer: Uint8Array): boolean {
+  #spendAllowance(witness: Member, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)
     const pairKey = witnessKey + toBase64url(peer)
     const total = this.#namedCounts.get(witnessKey) ?? 0

@@ -185,7 +185,11 @@ export class Membership {
   }
 
   /** Sends the room's limits, the entries that the member has missed, and the other members. */
-  #welcome(member: Member, join: JoinFrame, flags: Pick<WelcomeFrame, 'resumed' | 'greeted'>): void {
+  #welcome(
+    member: Member,
+    join: JoinFrame,
+    flags: Pick<WelcomeFrame, 'resumed' | 'greeted'>,
+  ): void {
     const { config, nowMs, emit } = this.#context
     const { peersMax, presenceTimeoutMs, tokens, bytes } = config
     const welcome = encode({
@@ -333,7 +337,7 @@ export class Membership {
     })
 
     const graceMs = Math.ceil(untilMs - nowMs)
-    this.#announce( encode({ kind: 'reconnecting', address, graceMs }))
+    this.#announce(encode({ kind: 'reconnecting', address, graceMs }))
   }
 
   /**
@@ -353,7 +357,11 @@ export class Membership {
     for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
       const position = this.#state.position + 1
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
-      this.#appendAndAnnounce({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
+      this.#appendAndAnnounce({
+        frame,
+        absentee: concat([peer, absentee.session]),
+        access: NO_BYTES,
+      })
     }
   }
 
@@ -410,7 +418,7 @@ export class Membership {
 
   #appendAndAnnounce(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
     this.#state.append({ sender: ROOM_ITSELF, ...details }, this.#context.nowMs)
-    this.#announce( details.frame)
+    this.#announce(details.frame)
   }
 
   #announce(frame: Uint8Array, { except }: { except?: Member } = {}): void {

@@ -10,7 +10,7 @@ import * as t from '../../base/codec.ts'
 import { ROSTER_MEMBER, type RosterMember } from '../../wire/frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
 import type { Member } from './member.ts'
-import { ROOM_ITSELF, type StoredEntry, entryBytes } from './room-log.ts'
+import { entryBytes, ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
 export interface ReconnectingMember {

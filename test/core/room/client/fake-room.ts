@@ -159,7 +159,9 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
 
       case 'entered':
         this.#enteredSocket = this.socket
-        this.events.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
+        this.events.push(
+          `entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`,
+        )
         return
 
       case 'ended':

@@ -140,7 +140,11 @@ it('a member that comes back with other credentials has left and joined', () => 
 it('a member counts as an active sender for two seconds after it changes its metadata', () => {
   const scenario = new Scenario().starts().welcomes(member(1), member(2))
   const describes = (peer: number, value: number) =>
-    scenario.says({ kind: 'metadata', address: member(peer).address, metadata: Uint8Array.of(value) })
+    scenario.says({
+      kind: 'metadata',
+      address: member(peer).address,
+      metadata: Uint8Array.of(value),
+    })
   describes(1, 1)
   describes(2, 1)
   describes(2, 2)

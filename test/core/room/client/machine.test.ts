@@ -208,7 +208,11 @@ describe('reconnection', () => {
   it('ignores the events of old sockets', () => {
     const scenario = joined(1).closes().after(RECONNECT_BASE_MS)
     scenario.dispatch({ kind: 'socketClosed', socket: 1, code: 1006 })
-    scenario.dispatch({ kind: 'socketMessage', socket: 1, bytes: Uint8Array.of(0x14, 0, 1, 0, 1, 1) })
+    scenario.dispatch({
+      kind: 'socketMessage',
+      socket: 1,
+      bytes: Uint8Array.of(0x14, 0, 1, 0, 1, 1),
+    })
     expect(scenario.machine.state).toBe('connecting')
     expect(scenario.events).toEqual(['arrived 1.1', 'entered', 'interrupted'])
   })
@@ -348,7 +352,11 @@ describe('the send window', () => {
       .closes()
       .after(RECONNECT_BASE_MS)
       .welcomes(member(1))
-    pong(sendIntoBacklog(scenario, 300), 1).dispatch({ kind: 'socketText', socket: 2, text: 'renew' })
+    pong(sendIntoBacklog(scenario, 300), 1).dispatch({
+      kind: 'socketText',
+      socket: 2,
+      text: 'renew',
+    })
     expect(scenario.sent('append')).toHaveLength(2 * WINDOW_MESSAGES)
   })
 })
@@ -409,7 +417,9 @@ describe('the roster', () => {
 
   it('drops stale members even if a socket broke in the middle of a roster', () => {
     const scenario = joined(1).closes().after(RECONNECT_BASE_MS)
-    scenario.says(WELCOME, { kind: 'roster', last: false, members: [member(1), member(2)] }).closes()
+    scenario
+      .says(WELCOME, { kind: 'roster', last: false, members: [member(1), member(2)] })
+      .closes()
     scenario.after(1_000).welcomes()
     scenario.after(RECONNECT_GRACE_MS)
     expect(scenario.here.size).toBe(0)
@@ -420,11 +430,17 @@ describe('the roster', () => {
     const scenario = joined(1).says({ kind: 'reconnecting', address, graceMs: RECONNECT_GRACE_MS })
     expect(scenario.after(HOUR_MS).here.size).toBe(1)
     expect(scenario.machine.canReach(toBase64url(session))).toBe(false)
-    expect(scenario.says({ kind: 'left', position: 2, address, reason: 'timeout' }).here.size).toBe(0)
+    expect(scenario.says({ kind: 'left', position: 2, address, reason: 'timeout' }).here.size).toBe(
+      0,
+    )
   })
 
   it('asks the room to sweep when a member’s grace period ends', () => {
-    const scenario = joined(1).says({ kind: 'reconnecting', address: member(1).address, graceMs: 700 })
+    const scenario = joined(1).says({
+      kind: 'reconnecting',
+      address: member(1).address,
+      graceMs: 700,
+    })
     expect(scenario.after(699).sent('sweep')).toHaveLength(0)
     expect(scenario.after(1).sent('sweep')).toHaveLength(1)
   })
@@ -495,7 +511,10 @@ describe('sent frames', () => {
 
     const moveCursor = (ms: number) => {
       for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20) {
-        broadcast(scenario, 'cursor').dispatch({ kind: 'describe', metadata: Uint8Array.of(elapsedMs) })
+        broadcast(scenario, 'cursor').dispatch({
+          kind: 'describe',
+          metadata: Uint8Array.of(elapsedMs),
+        })
         scenario.dispatch({ kind: 'endOfTurn' }).after(20)
       }
     }
@@ -579,7 +598,12 @@ describe('when the edge announces invalid limits', () => {
 
   it('the client waits only a limited time if the edge requests a delay of several weeks', () => {
     const scenario = joined(1)
-    scenario.says({ kind: 'refusal', code: 'rate-limited', refusedType: 0, retryAfterMs: 0xffff_ffff })
+    scenario.says({
+      kind: 'refusal',
+      code: 'rate-limited',
+      refusedType: 0,
+      retryAfterMs: 0xffff_ffff,
+    })
     broadcast(scenario, 'hello')
     scenario.dispatch({ kind: 'endOfTurn' }).after(60_000)
     expect(scenario.sent('broadcast').length).toBe(1)

@@ -26,7 +26,11 @@ function awaiting(): Scenario {
 describe('a pass', () => {
   it('is requested before the socket opens, and sent with it', () => {
     const scenario = awaiting()
-    expect([scenario.passesWanted, scenario.opened, scenario.machine.state]).toEqual([1, [], 'admitting'])
+    expect([scenario.passesWanted, scenario.opened, scenario.machine.state]).toEqual([
+      1,
+      [],
+      'admitting',
+    ])
     scenario.after(20_000)
     expect([scenario.passesWanted, scenario.opened]).toEqual([1, []])
     scenario.dispatch({ kind: 'pass', pass: 'mine', renewAtMs: NEVER }).welcomes(member(1))
@@ -65,7 +69,10 @@ describe('a pass', () => {
     'is requested again after the refusal %s',
     (refusal) => {
       const scenario = new Scenario().starts().closes(codeOf(refusal)).after(1_000)
-      expect([scenario.events, scenario.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
+      expect([scenario.events, scenario.shown]).toEqual([
+        ['passRefused pass 1'],
+        ['pass 1', 'pass 2'],
+      ])
       scenario.welcomes()
       expect(scenario.machine.state).toBe('joined')
     },
@@ -140,7 +147,9 @@ describe('the next pass', () => {
   it('is passed to the host, and is itself renewed when that is due', () => {
     const scenario = renewing(60_000).after(60_000).says({ kind: 'pass', pass: 'next' })
     expect(scenario.events).toEqual(['entered', 'passRenewed next'])
-    scenario.dispatch({ kind: 'pass', pass: 'next', renewAtMs: scenario.nowMs + 500_000 }).after(499_999)
+    scenario
+      .dispatch({ kind: 'pass', pass: 'next', renewAtMs: scenario.nowMs + 500_000 })
+      .after(499_999)
     expect(scenario.sent('passWanted').length).toBe(1)
     scenario.after(1)
     expect(scenario.sent('passWanted').length).toBe(2)
@@ -157,7 +166,10 @@ describe('the next pass', () => {
     scenario.passes = 'awaited'
     scenario.closes().after(100_000)
     expect([scenario.machine.state, scenario.sent('passWanted')]).toEqual(['admitting', []])
-    scenario.dispatch({ kind: 'pass', pass: 'old', renewAtMs: scenario.nowMs }).welcomes().after(10_000)
+    scenario
+      .dispatch({ kind: 'pass', pass: 'old', renewAtMs: scenario.nowMs })
+      .welcomes()
+      .after(10_000)
     scenario.says({ kind: 'refusal', code: 'misconfigured', refusedType: 0x18, retryAfterMs: 0 })
     expect([scenario.machine.state, scenario.sent('passWanted').length]).toEqual(['joined', 1])
     scenario.after(PASS_RENEWAL_RETRY_MS)

@@ -98,7 +98,10 @@ const step: fc.Arbitrary<Step> = fc.oneof(
         },
     ),
   },
-  { weight: 2, arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'networkChanged' })) },
+  {
+    weight: 2,
+    arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'networkChanged' })),
+  },
   {
     weight: 3,
     arbitrary: fc.uint8Array({ maxLength: 8 }).map(
@@ -129,7 +132,10 @@ const step: fc.Arbitrary<Step> = fc.oneof(
           scenario.dispatch({ kind: 'broadcast', payload }),
     ),
   },
-  { weight: 2, arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'endOfTurn' })) },
+  {
+    weight: 2,
+    arbitrary: fc.constant<Step>((scenario) => scenario.dispatch({ kind: 'endOfTurn' })),
+  },
   {
     weight: 2,
     arbitrary: fc.oneof(frameLike, anyFrame.map(encode)).map(

@@ -16,7 +16,10 @@ import {
   type SealRequest,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
-import { type LinkMessage, newHandover } from '../../../../protocol/core/room/delivery/outbox-state.ts'
+import {
+  type LinkMessage,
+  newHandover,
+} from '../../../../protocol/core/room/delivery/outbox-state.ts'
 import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { ROOM_INBOX, ROOM_OUTBOX } from '../../resources.ts'
@@ -97,7 +100,12 @@ class Room {
         this.member(effect.message.member).link.push(effect)
       } else if (effect.kind === 'reportLoss') {
         for (const name of this.members.keys()) {
-          this.dispatchToInbox(name, { ...effect, kind: 'unreadable', sender: 'ada', isForUs: true })
+          this.dispatchToInbox(name, {
+            ...effect,
+            kind: 'unreadable',
+            sender: 'ada',
+            isForUs: true,
+          })
         }
       } else if (effect.kind === 'seal' && this.hasKey) {
         this.appends.push(effect)
@@ -135,7 +143,12 @@ class Room {
     for (const { message: sent, bytes } of this.member(name).link.splice(0, count)) {
       const [fields, text] = decodeCbor(bytes) as [unknown, string]
       const position = readPosition(fields) as Position
-      this.dispatchToInbox(name, { kind: 'linkMessage', sender: 'ada', position, message: { text, sent } })
+      this.dispatchToInbox(name, {
+        kind: 'linkMessage',
+        sender: 'ada',
+        position,
+        message: { text, sent },
+      })
     }
 
     return this
@@ -385,9 +398,9 @@ describe('a large room', () => {
     const unreadable = { kind: 'unreadable', sender: 'ada', stream: NORMAL } as const
     const room = largeRoom().dispatchToInbox('bob', { ...unreadable, number: 1, isForUs: false })
     expect(room.bob.received).toEqual([])
-    expect(room.dispatchToInbox('bob', { ...unreadable, number: 2, isForUs: true }).bob.received).toEqual([
-      'missed',
-    ])
+    expect(
+      room.dispatchToInbox('bob', { ...unreadable, number: 2, isForUs: true }).bob.received,
+    ).toEqual(['missed'])
   })
 
   it('does not deliver a frame that the edge replays after a false leave', () => {
@@ -411,7 +424,13 @@ describe('a large room', () => {
     const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
 
     for (let number = 1; number <= 64; number++) {
-      room.dispatchToInbox('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
+      room.dispatchToInbox('bob', {
+        ...frame,
+        kind: 'frame',
+        number,
+        byLink: ['bob'],
+        bytes: 65_024,
+      })
     }
 
     room.send('private', { to: 'bob' }).send('public').append().readLog().passLink()

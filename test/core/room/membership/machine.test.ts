@@ -42,7 +42,13 @@ class Scenario {
   }
 
   arrive(member: string): this {
-    return this.dispatch({ kind: 'arrived', member, peer: '', isReachable: true, hasPresence: true })
+    return this.dispatch({
+      kind: 'arrived',
+      member,
+      peer: '',
+      isReachable: true,
+      hasPresence: true,
+    })
   }
 
   presence(member: string, version: number, source: 'link' | 'edge' = 'link'): this {
@@ -118,7 +124,10 @@ describe('joining', () => {
   it('is ready when the earlier members are listed with their presence', () => {
     const scenario = new Scenario('bob')
     expect(scenario.take()).toEqual(['publishPresence', 'message to bob'])
-    expect(scenario.presence('bob', 1).take()).toEqual(['join bob connected {"version":1}', 'ready'])
+    expect(scenario.presence('bob', 1).take()).toEqual([
+      'join bob connected {"version":1}',
+      'ready',
+    ])
   })
 
   it('lists a frozen member with the presence from the roster, and does not wait long for it', () => {
@@ -136,7 +145,9 @@ describe('joining', () => {
 describe('the events of a member', () => {
   it('begin with its presence, before its first message', () => {
     const scenario = alone().arrive('bob')
-    scenario.dispatch({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1)
+    scenario
+      .dispatch({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
+      .presence('bob', 1)
     expect(scenario.take()).toEqual([
       'message to bob',
       'join bob connected {"version":1}',
@@ -149,7 +160,9 @@ describe('the events of a member', () => {
   })
 
   it('reveal a member that leaves before it has been announced', () => {
-    const scenario = alone().arrive('eve').dispatch({ kind: 'departed', member: 'eve', hasLeft: false })
+    const scenario = alone()
+      .arrive('eve')
+      .dispatch({ kind: 'departed', member: 'eve', hasLeft: false })
     expect(scenario.after(PRESENCE_WAIT_MS).take()).toEqual([
       'message to eve',
       'join eve connected {}',
@@ -233,7 +246,8 @@ describe('the messages of an unknown sender', () => {
 })
 
 describe('our presence', () => {
-  const publications = (scenario: Scenario) => scenario.take().filter((each) => each === 'publishPresence')
+  const publications = (scenario: Scenario) =>
+    scenario.take().filter((each) => each === 'publishPresence')
 
   function moveAt20Hz(scenario: Scenario, otherSenders: number): Scenario {
     for (let moves = 0; moves < 200; moves++) {

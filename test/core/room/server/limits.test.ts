@@ -118,7 +118,9 @@ describe('invalid frames', () => {
     const good = encode({ kind: 'relay', address: bob.address, payload: utf8('good') })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX + 1).fill(good) })
     expect(bob.takeFrames('relay')).toEqual([])
-    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'malformed', refusedType: FRAME.batch }])
+    expect(alice.takeFrames('refusal')).toMatchObject([
+      { code: 'malformed', refusedType: FRAME.batch },
+    ])
   })
 })
 
@@ -178,7 +180,9 @@ describe('a member that exceeds its rate limit', () => {
     }
 
     expect(bob.takeFrames('relay').length).toBe(2)
-    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
+    expect(alice.takeFrames('refusal')).toMatchObject([
+      { code: 'rate-limited', retryAfterMs: 5_000 },
+    ])
   })
 
   it('is charged 1/8 token for each additional frame in a batch, and extra tokens for each recipient of a broadcast', () => {
@@ -243,7 +247,9 @@ describe('a member that does not read its socket', () => {
     const carol = new Person('carol').joins(room)
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     alice.sends({ kind: 'broadcast', address: 0, payload: chunk })
-    expect([bob.takeFrames('broadcast').length, carol.takeFrames('broadcast').length]).toEqual([0, 1])
+    expect([bob.takeFrames('broadcast').length, carol.takeFrames('broadcast').length]).toEqual([
+      0, 1,
+    ])
   })
 
   it('is sent more data after it reports what it has read, but gains nothing by overstating that amount', () => {

@@ -29,7 +29,9 @@ function meeting(room = new Room()) {
 
 /** Returns the start of each logged payload that has arrived since the last call. */
 function textsOf(person: Person): string[] {
-  return person.takeFrames('logged').map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
+  return person
+    .takeFrames('logged')
+    .map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
 }
 
 describe('an appended frame', () => {
@@ -249,7 +251,10 @@ it('a member without the right to send can append only a few epoch records', () 
   vi.spyOn(room.host, 'maySend').mockReturnValue(false)
   alice.appends('message')
   alice.broadcasts('message')
-  expect(alice.takeFrames('refusal').map(({ code }) => code)).toEqual(['not-allowed', 'not-allowed'])
+  expect(alice.takeFrames('refusal').map(({ code }) => code)).toEqual([
+    'not-allowed',
+    'not-allowed',
+  ])
 
   for (let token = 0; token < 20; token++) {
     alice.sends({ kind: 'append', token, payload: new Uint8Array(126).fill(0xb8) })

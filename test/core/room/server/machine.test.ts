@@ -204,7 +204,7 @@ describe('a new member’s hello', () => {
 describe('a reconnect', () => {
   it('with the same session keeps the address, and is no leave', () => {
     const { room, alice, bob, carol } = meeting()
-    const { address, line: before } = bob
+    const { address, socket: before } = bob
 
     for (const other of [alice, carol]) {
       other.takeFrames('joined')
@@ -469,11 +469,11 @@ describe('a frame', () => {
     const { alice, bob, carol } = meeting()
     alice.broadcasts('hello all')
     const said = [{ kind: 'broadcast', address: alice.address, payload: utf8('hello all') }]
-    expect([bob.takeFrames('broadcast'), carol.takeFrames('broadcast'), alice.takeFrames('broadcast')]).toEqual([
-      said,
-      said,
-      [],
-    ])
+    expect([
+      bob.takeFrames('broadcast'),
+      carol.takeFrames('broadcast'),
+      alice.takeFrames('broadcast'),
+    ]).toEqual([said, said, []])
   })
 
   it('with metadata reaches all other members, and members who join later find the metadata in the roster', () => {

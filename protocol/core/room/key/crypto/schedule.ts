@@ -9,7 +9,7 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
-import { type Presenter, membershipBytes } from '../credentials.ts'
+import { membershipBytes, type Presenter } from '../credentials.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
 export const ID_BYTES = 16
