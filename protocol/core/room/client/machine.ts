@@ -430,9 +430,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    return (
-      this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
-    )
+    return this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
   }
 
   #ping(socket: number): void {
