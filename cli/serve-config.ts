@@ -105,9 +105,7 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
 `,
   )
 
-  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch
-  // off all limits.
-  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
+  const vars: Vars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   const supported = Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))
 
   return {

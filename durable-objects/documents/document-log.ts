@@ -16,6 +16,7 @@ import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -76,7 +77,7 @@ const DOCUMENT_SILENCE_MS = 30_000
 /** If attachments cannot be deleted with their document, we try again after this time. */
 const ATTACHMENTS_RETRY_MS = HOUR_MS
 
-const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
+const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
@@ -306,11 +307,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   #load(): LogServer {
     const settings = readSettings(SETTINGS, this.env)
+    const limits = fixedLimits({ DOCUMENT_CHECKPOINT_ENTRIES }, this.env)
     return new LogServer({
       rows: this.ctx.storage.kv,
       suite,
       bytesMax: settings.DOCUMENT_BYTES_MAX,
-      checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
+      checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       welcome: (client) => {
         for (const share of this.#shares()) {

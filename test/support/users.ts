@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { afterAll } from 'vitest'
 import { type Access, createIdentitySecret } from '../../client/create-token.ts'
 import type { Waypost } from '../../client/index.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { openClient } from './clients.ts'
 import type { NodeOptions } from './relay-client.ts'
 import { withAccess } from './tokens.ts'
@@ -62,4 +63,10 @@ export const withOutage = { token: () => Promise.reject(new TypeError('Failed to
 
 /** Resolves to the code of the error with which the client closes. */
 export const closeCodeOf = (waypost: Waypost) =>
-  new Promise<string | undefined>((resolve) => waypost.on('close', (error) => resolve(error?.code)))
+  new Promise<string | undefined>((resolve) =>
+    waypost.on('close', (error) => resolve(error?.reason ?? error?.code)),
+  )
+
+/** Resolves to the error with which the client closes. */
+export const closeErrorOf = (waypost: Waypost) =>
+  new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))

@@ -33,9 +33,10 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
         : `a value of type ${typeof answer}`
 
   throw new WaypostError(
-    'secret-failed',
+    'identity-locked',
     `secret() returned ${found}, which is not an identity secret`,
     {
+      reason: 'secret-failed',
       hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
     },
   )

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { jwtVerify } from 'jose'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { disablePush, enablePush } from '../../../client/mail/push.ts'
+import { disablePush, enablePush } from '../../../client/mail.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { isPushService } from '../../../protocol/mail/push.ts'
 import { openClient } from '../../support/clients.ts'
@@ -24,7 +24,7 @@ let applicationKey = ''
 beforeAll(async () => {
   service = await Webhook.start()
   edge = await LocalEdge.start({
-    vars: { PUSH_SECRET: 'A'.repeat(43), PUSH_SERVICES: service.url },
+    vars: { PUSH_SECRET: 'A'.repeat(43), TEST_PUSH_SERVICES: service.url },
   })
 })
 afterAll(async () => {
@@ -117,7 +117,7 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
   await expect(
     enablePush(mallory.waypost, registration(`${edge.url}/health`)),
   ).rejects.toMatchObject({
-    hint: expect.stringContaining('PUSH_SERVICES'),
+    hint: expect.stringContaining('Chrome, Firefox'),
   })
 
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
@@ -132,15 +132,15 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
 
 it('a wildcard in the list of push services matches only subdomains', () => {
   const origins = [
-    'https://a.push.example',
-    'https://evilpush.example',
-    'https://a.push.example.org',
-    'http://a.push.example',
-    'https://a.push.example:8',
+    'https://a.push.apple.com',
+    'https://evilpush.apple.com',
+    'https://a.push.apple.com.example',
+    'http://a.push.apple.com',
+    'https://a.push.apple.com:8',
   ]
 
-  expect(origins.filter((origin) => isPushService(['https://*.push.example'], origin))).toEqual([
-    'https://a.push.example',
+  expect(origins.filter((origin) => isPushService(origin, {}))).toEqual([
+    'https://a.push.apple.com',
   ])
 })
 

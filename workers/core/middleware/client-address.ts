@@ -7,9 +7,9 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { localAccessOf } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
-import { settings } from '../settings/settings.ts'
 
 const TAG_BYTES = 12
 const subtle = crypto.subtle as unknown as Subtle
@@ -24,7 +24,13 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
     return undefined
   }
 
-  return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
+  return addressOf(request) ?? (limitsLocalRequests(env) ? 'local' : undefined)
+}
+
+/** On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits. */
+function limitsLocalRequests(env: Env): boolean {
+  const isSelfHosted = 'SELF_HOSTED' in env
+  return fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env).RATE_LIMIT_LOCAL
 }
 
 /**
