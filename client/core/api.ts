@@ -513,10 +513,10 @@ export type JoinArguments<Presence> =
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
  * and has channels for talking to them.
  */
-export interface Room<Presence extends object = DeclaredPresence> extends Handle {
+export interface Room<Presence extends object = DeclaredPresence>
+  extends Handle,
+    Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
-  /** All other peers in the room, with their presence. Each change produces a new array. */
-  readonly peers: readonly Peer<Presence>[]
   /**
    * Your server, during the moment in which it visits the room for `backend.send()`. It can then
    * read the room's messages like any member, but it is not in `peers` and never becomes the host.
@@ -546,18 +546,6 @@ export interface Room<Presence extends object = DeclaredPresence> extends Handle
    * const round = { endsAt: room.now() + 10_000 }
    */
   now(): number
-  /** Your own presence, which all other peers see. */
-  readonly presence: Presence
-  /**
-   * Merges the changes into your presence. Updates are throttled, so you can call this as often as
-   * you like.
-   *
-   * @example
-   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
-   *   signal: room.signal,
-   * })
-   */
-  updatePresence(changes: Partial<Presence>): void
   /**
    * Returns a named channel that everyone in the room shares. The same name returns the same
    * channel.
@@ -618,7 +606,7 @@ export interface RoomHost {
 }
 
 /** The events of `room.on()`. */
-export interface RoomEvents<Presence extends object> extends HandleEvents {
+export interface RoomEvents<Presence extends object> extends PresenceEvents<Presence> {
   /**
    * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
    * fire again when a peer merely reconnects.
@@ -629,14 +617,10 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
    * seconds.
    */
   leave(peer: Peer<Presence>): void
-  /** A peer's `presence`, `state`, `via` or user changed. */
-  update(peer: Peer<Presence>): void
   /** Your server arrived or left, so `room.servers` has changed. */
   server(server: Peer<Presence>): void
   /** `room.unapproved` has changed. */
   unapproved(): void
-  /** Your own presence changed, through this handle or another one. */
-  presence(presence: Presence): void
   /**
    * The room has another host or a new term, because the host left or lost its connection, or the
    * edge restarted. A host that was replaced while it was offline gets this event when it is back.
@@ -694,6 +678,48 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
       readonly cleared: Promise<void>
     },
   ): void
+}
+
+/**
+ * Who is here, and what is their state? A room and a shared document both answer that, with these
+ * members. Each has a presence of its own, which only those who may enter it can see.
+ */
+export interface PresenceScope<Presence extends object = DeclaredPresence>
+  extends Pick<Handle, 'state'> {
+  /** Everyone else who is here, with their presence. Each change produces a new array. */
+  readonly peers: readonly Peer<Presence>[]
+  /**
+   * You, as the others see you. Each change produces a new object. It is undefined in a document
+   * whose client is still starting.
+   */
+  readonly self: RoomSelf<Presence> | undefined
+  /** Your own presence, which the others see as `peer.presence`. */
+  readonly presence: Presence
+  /**
+   * Merges the changes into your presence. Updates are throttled, so you can call this as often as
+   * you like.
+   *
+   * @throws {WaypostError} `too-large` above 960 bytes in a room, or 60 KiB in a document.
+   * @example
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
+   *   signal: room.signal,
+   * })
+   */
+  updatePresence(changes: Partial<Presence>): void
+  /** Listens to a change of these members, and returns a function that removes the listener. */
+  readonly on: (event: keyof PresenceEvents, listener: () => void) => () => void
+}
+
+/** The events about presence, which rooms and shared documents have in common. */
+export interface PresenceEvents<Presence extends object = DeclaredPresence> extends HandleEvents {
+  /** A peer was added to `peers`. */
+  join(peer: Peer<Presence>): void
+  /** A peer left, lost its access, or lost its connection. */
+  leave(peer: Peer<Presence>): void
+  /** A peer's `presence`, `state`, `via` or user changed. */
+  update(peer: Peer<Presence>): void
+  /** Your own `presence` or `self` changed, through this handle or another one. */
+  presence(presence: Presence): void
 }
 
 /** Why a call cannot connect. The guide to calls says what to do in each case. */

@@ -6,19 +6,21 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   type CallOptions,
+  type Contact,
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
   oncePer,
   wallClockMs,
 } from '../core/index.ts'
-import { type Changes, getEdges, getRooms, REAL_TIME } from '../core/internals.ts'
+import { type Changes, getEdges, getExtensions, getRooms, REAL_TIME } from '../core/internals.ts'
 import { FOLDERS } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
@@ -364,6 +366,7 @@ export class OpenDocuments {
       connect: (listener: SocketListener) =>
         openLogSocket(this.edge, `v1/documents/${name}${query}`, scope, intercept(listener)),
       failed: reportUncaught,
+      isHidden: (contact: Contact) => this.#isHidden(contact),
     }
 
     return Replica.open(ports, access, options)
@@ -442,6 +445,11 @@ export class OpenDocuments {
     }
 
     return document
+  }
+
+  #isHidden({ id, userId }: Contact): boolean {
+    const isImpostor = userId !== undefined && getExtensions(this.host).isImpostor?.(userId, id)
+    return isImpostor || this.host.peers.isBlocked(id as PeerId)
   }
 
   /** Starts syncing an open document with other tabs and with peers. */

@@ -21,7 +21,7 @@ export const STREAMS: Resources = [
 
 export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
 
-export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#accepting'] }]
+export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#incomingJoins'] }]
 
 export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
 
