@@ -29,7 +29,13 @@ export { type ReportSource, reportSource } from './host/report-source.ts'
 export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
-export { type EarlyStorage, openEarlyStorage, runBeforeClient } from './host/early-storage.ts'
+export {
+  type EarlyStorage,
+  ignoreStorageFailure,
+  openEarlyStorage,
+  runBeforeClient,
+} from './host/early-storage.ts'
+export { mergePresence } from './base/presence.ts'
 export { Shared } from './base/handles.ts'
 export { awaitCode } from './base/lazy-code.ts'
 

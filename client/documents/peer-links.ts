@@ -9,8 +9,14 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
-import { getConnectivity, getRooms, openTabChannel } from '../core/internals.ts'
+import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
+import {
+  contactOf,
+  getConnectivity,
+  getExtensions,
+  getRooms,
+  openTabChannel,
+} from '../core/internals.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -90,6 +96,7 @@ export class PeerLinks {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
       denied: () => this.#deniedTo(endpoint),
+      contact: () => this.#describe(endpoint),
       send,
     }
 
@@ -125,6 +132,14 @@ export class PeerLinks {
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
+  /** The members' room does not name users, but this device may have looked the peer up. */
+  #describe({ id, connectionId }: Endpoint): Contact {
+    const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
+    return member?.id === id
+      ? contactOf(member)
+      : { id, userId: getExtensions(this.#host).userOfKey?.(id) }
+  }
+
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     if (this.#replica.membership.room !== undefined) {
       const current = this.#roomMembers.find((each) => each.connectionId === connectionId)
@@ -155,7 +170,7 @@ export class PeerLinks {
     }
 
     if (!isMember) {
-      this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
+      this.#replica.presenceSync.routeClosed(endpoint.connectionId)
     }
     // Restart the exchange, because we have ignored the peer's messages so far.
     else if (peer !== undefined) {
