@@ -38,7 +38,7 @@ export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
 const NAMES = Object.keys(OPTIONAL_FEATURES)
 
 export const FEATURES = text<readonly string[]>(
-  `[Optional features](guides/deploy.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
+  `[Optional features](guides/hosting.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
   '',
   `must be * or some of ${NAMES.join(', ')}, separated by commas`,
   (raw) => {

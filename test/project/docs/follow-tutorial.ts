@@ -181,8 +181,9 @@ export async function followTutorial(): Promise<void> {
     run(blocks(1, 'sh')[0].replace(/path\/to\/\S+/, tarball), folder)
     write('index.html', blocks(1, 'html')[0])
     write('tsconfig.json', blocks(1, 'json')[0])
-    write('client.ts', blocks(2, 'ts')[0])
-    write('main.ts', blocks(2, 'ts')[1])
+    write('types.ts', blocks(2, 'ts')[0])
+    write('client.ts', blocks(2, 'ts')[1])
+    write('main.ts', blocks(2, 'ts')[2])
     await withDev(app, browser, (url) => asGuests(app, browser, url))
 
     run(blocks(4, 'sh')[0], app)
