@@ -34,7 +34,8 @@ export interface DocumentOptions extends CallOptions {
   readonly doc?: Doc
   /**
    * Adds the initial content of a new document. It is called twice, and must produce the same
-   * content on every device.
+   * content on every device. So it must not use the time or random values, and you must not change
+   * it for an existing document.
    */
   initial?(doc: Doc): void
   /**

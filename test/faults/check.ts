@@ -127,7 +127,7 @@ function* corruptMessage(timeline: Timeline) {
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
 
     // A pending file is offered again to the page that replaces its receiver
-    // (docs/guides/files.md).
+    // (docs/guides/streams.md).
     const isSuccessor = (to: ClientName) =>
       kind === 'file' &&
       timeline.endMsOf(to) < delivery.atMs &&
