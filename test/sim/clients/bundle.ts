@@ -72,7 +72,10 @@ function sourceOf(path: string, sizes: KeySizes): string {
 function withSwappableState(path: string, sizes: KeySizes): string {
   const source = sourceOf(path, sizes).replace(COLLECTION, 'let $1')
   const variables = [...source.matchAll(VARIABLE)]
-  if (variables.length === 0) {
+
+  // The entry point installs the override of limits once, for all pages and for the edge.
+  const isSharedByAll = path.endsWith('fixed-limits.ts')
+  if (variables.length === 0 || isSharedByAll) {
     return source
   }
 
