@@ -6,6 +6,7 @@ import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
 import { CommandError, helpHint } from './command-error.ts'
 import { EXAMPLES } from './examples.ts'
 import { say } from './output.ts'
+import { parsePort } from './ports.ts'
 import { Project } from './project.ts'
 
 export interface Command {
@@ -327,17 +328,4 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       process.exitCode = wrangler(new Project('.'), args, 'inherit').status ?? 1
     },
   },
-}
-
-function parsePort(text: string | undefined): number | undefined {
-  if (text === undefined) {
-    return undefined
-  }
-
-  const port = Number(text)
-  if (Number.isInteger(port) && port > 0 && port < 65_536) {
-    return port
-  }
-
-  throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
 }

@@ -4,18 +4,15 @@
 
 import { spawn } from 'node:child_process'
 import { inspect, parseArgs } from 'node:util'
+import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { buildEdge } from './build-edge.ts'
 import { Narrator } from './demo/narrator.ts'
 import { Network } from './demo/network.ts'
 import { TOUR } from './demo/tour.ts'
 import { startTourServer } from './demo/tour-server.ts'
-import { isFree } from './ports.ts'
 
 const USAGE = 'usage: npm run demo -- [--port <number>] [--no-open] [--no-pauses]'
-
-/** The ports that are tried by default. They leave 8787 to `npm start`. */
-const PORTS = Array.from({ length: 20 }, (_, offset) => 8790 + offset)
 
 function fail(problem: string): never {
   console.error(problem)
@@ -34,27 +31,12 @@ function readOptions() {
   }
 }
 
-async function findFreePort(ports: readonly number[]): Promise<number> {
-  for (const port of ports) {
-    if (await isFree(port)) {
-      return port
-    }
+async function findPort(requested: string | undefined): Promise<number> {
+  try {
+    return await choosePort('--port', parsePort(requested))
+  } catch (error) {
+    return fail(`${(error as Error).message}\n${USAGE}`)
   }
-
-  return fail(`no free port from ${ports[0]} to ${ports.at(-1)}`)
-}
-
-async function choosePort(requested: string | undefined): Promise<number> {
-  if (requested === undefined) {
-    return findFreePort(PORTS)
-  }
-
-  const port = Number(requested)
-  if (!Number.isInteger(port) || port < 1 || port > 65_535) {
-    fail(`"${requested}" is not a port\n${USAGE}`)
-  }
-
-  return (await isFree(port)) ? port : fail(`port ${port} is taken`)
 }
 
 function openInBrowser(url: string): void {
@@ -74,7 +56,7 @@ process.removeAllListeners('warning')
 process.on('warning', (warning) => warning.name === 'ExperimentalWarning' || console.warn(warning))
 
 const options = readOptions()
-const port = await choosePort(options.port)
+const port = await findPort(options.port)
 const network = new Network(await findFreePort(PORTS.filter((other) => other !== port)))
 const narrator = new Narrator(TOUR, options.pauses)
 

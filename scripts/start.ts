@@ -8,16 +8,13 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { build } from 'esbuild'
 import { DEV_VARS, ensureDevVars, readDevVars } from '../cli/dev-vars.ts'
+import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
 import { launchWorker, type Modules, type Workerd } from '../cli/workerd.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
 import { dist, root } from './paths.ts'
-import { isFree } from './ports.ts'
 import { sourceConfig, workerBundle } from './source-edge.ts'
 import { startPageServer } from './start/page-server.ts'
-
-const PORT_DEFAULT = 8787
-const PORTS_TRIED_MAX = 20
 
 /** An edge that is listening answers within a second, unless it is stuck. */
 const HEALTH_TIMEOUT_MS = 30_000
@@ -62,41 +59,14 @@ function portArgument(): string | undefined {
   }
 }
 
-/**
- * Returns the port given on the command line or in the environment. If one is given, no other port
- * is tried.
- */
-function requestedPort(): number | undefined {
-  const text = portArgument() ?? process.env.PORT
-  if (text === undefined || text === '') {
-    return undefined
+/** If the command line or the environment names a port, no other one is tried. */
+async function findPort(): Promise<number> {
+  const requested = portArgument() ?? process.env.PORT
+  try {
+    return await choosePort('--port', parsePort(requested || undefined))
+  } catch (error) {
+    return fail((error as Error).message)
   }
-
-  const port = Number(text)
-  if (!Number.isInteger(port) || port < 1 || port > 65_535) {
-    fail(`"${text}" is not a port`)
-  }
-
-  return port
-}
-
-async function choosePort(): Promise<number> {
-  const requested = requestedPort()
-  if (requested !== undefined) {
-    if (!(await isFree(requested))) {
-      fail(`port ${requested} is taken`)
-    }
-
-    return requested
-  }
-
-  for (let port = PORT_DEFAULT; port < PORT_DEFAULT + PORTS_TRIED_MAX; port++) {
-    if (await isFree(port)) {
-      return port
-    }
-  }
-
-  return fail(`no free port from ${PORT_DEFAULT} to ${PORT_DEFAULT + PORTS_TRIED_MAX - 1}`)
 }
 
 async function buildWorker(): Promise<Modules> {
@@ -242,7 +212,7 @@ function exit(): never {
   process.exit(0)
 }
 
-const port = await choosePort()
+const port = await findPort()
 const address = `http://localhost:${port}`
 const pageServer = await startPageServer(ASSETS_FOLDER)
 const starts = new SerialQueue()

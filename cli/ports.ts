@@ -1,4 +1,4 @@
-// Chooses the ports of `npx waypost dev`.
+// Chooses the port of a local edge, for `npx waypost dev`, `npm start` and `npm run demo`.
 
 import { createServer } from 'node:net'
 import { CommandError } from './command-error.ts'
@@ -6,6 +6,19 @@ import { CommandError } from './command-error.ts'
 /** The default port, which all the examples connect to. */
 const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
+
+export function parsePort(text: string | undefined): number | undefined {
+  if (text === undefined) {
+    return undefined
+  }
+
+  const port = Number(text)
+  if (Number.isInteger(port) && port > 0 && port < 65_536) {
+    return port
+  }
+
+  throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
+}
 
 /**
  * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
