@@ -97,7 +97,7 @@ async function choosePorts({ port, edgePort }: DevOptions, usesVite: boolean) {
   }
 
   const pagePort = port === undefined ? undefined : await choosePort('--port', port)
-  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, pagePort) }
+  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, { reserved: pagePort }) }
 }
 
 async function startEdge(

@@ -20,17 +20,21 @@ export function parsePort(text: string | undefined): number | undefined {
   throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
 }
 
-/**
- * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
- * about to use.
- */
+export interface PortSearch {
+  /** Where to start looking, if no port is requested. */
+  readonly from?: number
+  /** A port that something else is about to use. */
+  readonly reserved?: number | undefined
+}
+
+/** Returns the requested port, or else the first free one. The error names `option` in its hint. */
 export async function choosePort(
   option: string,
   requested: number | undefined,
-  reserved?: number,
+  { from = EDGE_PORT, reserved }: PortSearch = {},
 ): Promise<number> {
-  const first = requested ?? EDGE_PORT
-  const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
+  const first = requested ?? from
+  const last = requested ?? from + PORTS_TRIED_MAX
   for (let port = first; port <= last; port++) {
     if (port !== reserved && (await isFree(port))) {
       return port

@@ -14,6 +14,9 @@ import { startTourServer } from './demo/tour-server.ts'
 
 const USAGE = 'usage: npm run demo -- [--port <number>] [--no-open] [--no-pauses]'
 
+/** The demo leaves 8787 to `npm start`. */
+const FIRST_PORT = 8790
+
 function fail(problem: string): never {
   console.error(problem)
   process.exit(1)
@@ -31,9 +34,9 @@ function readOptions() {
   }
 }
 
-async function findPort(requested: string | undefined): Promise<number> {
+async function findPort(requested: string | undefined, reserved?: number): Promise<number> {
   try {
-    return await choosePort('--port', parsePort(requested))
+    return await choosePort('--port', parsePort(requested), { from: FIRST_PORT, reserved })
   } catch (error) {
     return fail(`${(error as Error).message}\n${USAGE}`)
   }
@@ -57,7 +60,7 @@ process.on('warning', (warning) => warning.name === 'ExperimentalWarning' || con
 
 const options = readOptions()
 const port = await findPort(options.port)
-const network = new Network(await findFreePort(PORTS.filter((other) => other !== port)))
+const network = new Network(await findPort(undefined, port))
 const narrator = new Narrator(TOUR, options.pauses)
 
 let isStopping = false
