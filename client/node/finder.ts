@@ -3,13 +3,20 @@
 // then is the peer revealed to the application.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { parseAddress } from '../../protocol/node/addresses.ts'
+import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import {
+  type DialAttempt,
+  Dialler,
+  type DiallerEffect,
+  type DiallerInput,
+} from '../../protocol/node/dialler.ts'
 import { REDIAL_MS, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
 import {
   checkOptions,
   type Endpoint,
   type FeatureHost,
   Listeners,
+  MachineRunner,
   type Meeting,
   meet,
   nowMs,
@@ -19,7 +26,6 @@ import {
 import { getLinks } from '../core/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
-import { Dialler } from './dialler.ts'
 import { GroupKey } from './group-key.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
@@ -57,7 +63,7 @@ export class Finder {
   readonly #key: GroupKey
   readonly #listeners = new Listeners<PeerFinderEvents>('finder', ['join', 'leave', 'problem'])
   readonly #introductions: Introductions
-  readonly #dialler: Dialler
+  readonly #dialler: MachineRunner<DiallerInput<Endpoint>, DiallerEffect>
   readonly #mdns: Mdns | undefined
   readonly #sources: readonly PeerSource[]
   /** Both maps are keyed by connection id. */
@@ -88,16 +94,15 @@ export class Finder {
       introduced: (endpoint, source) => this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
 
-    this.#dialler = new Dialler({
-      dial: (address, source) => this.#introductions.dial(address, source),
-      wants: (endpoint) => endpoint.id !== host.self.id && !this.#isFound(endpoint),
-      problem: (error, source) => this.#reportProblem(error, source),
-    })
+    const isWanted = (endpoint: Endpoint) =>
+      endpoint.id !== host.self.id && !this.#isFound(endpoint)
+    const dialler = new Dialler({ isWanted, random: Math.random })
+    this.#dialler = new MachineRunner(dialler, (effect) => this.#perform(effect))
 
     const { mdns = true } = options
     if (mdns && listener !== undefined) {
       this.#mdns = new Mdns(tagText, listener.port, (addresses) =>
-        this.#dialler.setAddresses('mdns', addresses),
+        this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses }),
       )
     }
 
@@ -193,7 +198,7 @@ export class Finder {
       }
 
       if (!this.#closing.signal.aborted) {
-        this.#dialler.setAddresses(source.name, addresses)
+        this.#dialler.dispatch({ kind: 'reported', source: source.name, addresses })
       }
     } catch (error) {
       this.#reportProblem(error, source.name)
@@ -238,7 +243,36 @@ export class Finder {
       }
     }
 
-    this.#dialler.dialDue()
+    this.#dialler.dispatch({ kind: 'wake' })
+  }
+
+  #perform(effect: DiallerEffect): void {
+    switch (effect.kind) {
+      case 'dial':
+        void this.#dial(effect.attempt)
+        return
+
+      case 'invalidAddress': {
+        const problem = `${JSON.stringify(effect.text)} is not a valid address; use host:port or id@host:port`
+        return this.#reportProblem(new TypeError(problem), effect.source)
+      }
+
+      case 'unreachable': {
+        const { attempt, cause } = effect
+        const { message, code } = cause as NodeJS.ErrnoException
+        const error = new Error(`${addressText(attempt.address)}: ${message || code}`, { cause })
+        return this.#reportProblem(error, attempt.source)
+      }
+    }
+  }
+
+  async #dial(attempt: DialAttempt): Promise<void> {
+    try {
+      const peer = await this.#introductions.dial(attempt.address, attempt.source)
+      this.#dialler.dispatch({ kind: 'reached', attempt, peer })
+    } catch (cause) {
+      this.#dialler.dispatch({ kind: 'failed', attempt, cause })
+    }
   }
 
   #reportProblem(error: unknown, source: string): void {
@@ -253,9 +287,9 @@ export class Finder {
   // ---- proofs -----------------------------------------------------------------------------------
 
   #accepts(id: string): boolean {
-    const { self } = this.#host
-    const { isBlocked } = this.#host.peers
-    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) {
+    const { self, peers } = this.#host
+    const isFull = this.#found.size >= FOUND_PEERS_MAX
+    if (isFull || id === self.id || peers.isBlocked(id as Endpoint['id'])) {
       return false
     }
 
