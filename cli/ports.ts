@@ -1,4 +1,4 @@
-// Chooses the ports of `npx waypost dev`.
+// Chooses the port of a local edge, for `npx waypost dev`, `npm start` and `npm run demo`.
 
 import { createServer } from 'node:net'
 import { CommandError } from './command-error.ts'
@@ -7,17 +7,34 @@ import { CommandError } from './command-error.ts'
 const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 
-/**
- * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
- * about to use.
- */
+export function parsePort(text: string | undefined): number | undefined {
+  if (text === undefined) {
+    return undefined
+  }
+
+  const port = Number(text)
+  if (Number.isInteger(port) && port > 0 && port < 65_536) {
+    return port
+  }
+
+  throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
+}
+
+export interface PortSearch {
+  /** Where to start looking, if no port is requested. */
+  readonly from?: number
+  /** A port that something else is about to use. */
+  readonly reserved?: number | undefined
+}
+
+/** Returns the requested port, or else the first free one. The error names `option` in its hint. */
 export async function choosePort(
   option: string,
   requested: number | undefined,
-  reserved?: number,
+  { from = EDGE_PORT, reserved }: PortSearch = {},
 ): Promise<number> {
-  const first = requested ?? EDGE_PORT
-  const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
+  const first = requested ?? from
+  const last = requested ?? from + PORTS_TRIED_MAX
   for (let port = first; port <= last; port++) {
     if (port !== reserved && (await isFree(port))) {
       return port
