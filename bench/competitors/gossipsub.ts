@@ -14,7 +14,7 @@ import { encodeFrames } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import { type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
-import { timeOf } from '../../protocol/topics/message.ts'
+import { messageTimeMs } from '../../protocol/topics/message.ts'
 import { oneWayMs, type Position, randomPosition } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import { flushPromises } from '../../test/sim/simulator.ts'
@@ -74,7 +74,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
       }
 
       if (effect.kind === 'deliver') {
-        outcome.latencies.push(wheel.nowMs - timeOf(effect.message.id, wheel.nowMs))
+        outcome.latencies.push(wheel.nowMs - messageTimeMs(effect.message.id, wheel.nowMs))
       }
 
       if (effect.kind !== 'send') {

@@ -91,8 +91,8 @@ export class RoomBalancer {
     message: unknown,
     options: BalancerRequestOptions = {},
   ): Promise<unknown> {
-    const { attemptTimeoutMs, ...others } = options
-    checkOptions('request', others, ['key', 'idempotent', 'timeoutMs', 'signal'])
+    const { attemptTimeoutMs, ...commonOptions } = options
+    checkOptions('request', commonOptions, ['key', 'idempotent', 'timeoutMs', 'signal'])
     checkDuration('request: attemptTimeoutMs', attemptTimeoutMs, TIMER_MAX_MS)
 
     const { key, idempotent = false, timeoutMs, signal } = options
@@ -109,6 +109,7 @@ export class RoomBalancer {
     // A request that cannot be repeated gains nothing from giving up on its peer early.
     const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
     const request = { key: key ?? '', isIdempotent: idempotent, tried: new Set<string>() }
+
     return within('request', { timeoutMs, signal, closed }, async (ended) => {
       await this.#refreshIfStale()
 
@@ -131,7 +132,7 @@ export class RoomBalancer {
 
       const attempt = this.#machine.begin(request, this.#candidates(), nowMs())
       if (attempt === undefined) {
-        throw lastError ?? nobodyError(this.#setup.capability)
+        throw lastError ?? noCapablePeerError(this.#setup.capability)
       }
 
       try {
@@ -139,7 +140,7 @@ export class RoomBalancer {
         attempt.end('answered', nowMs())
         return reply
       } catch (error) {
-        const mayRepeat = attempt.end(outcomeOf(signal.reason ?? error), nowMs())
+        const mayRepeat = attempt.end(classifyFailure(signal.reason ?? error), nowMs())
         if (!mayRepeat) {
           throw error
         }
@@ -172,11 +173,12 @@ export class RoomBalancer {
     const announced =
       members.length > LOOKUPS_MAX
         ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal })
-        : await Promise.all(members.map((peer) => this.#announcementOf(peer)))
+        : await Promise.all(members.map((peer) => this.#findAnnouncement(peer)))
 
-    this.#ownRegion = regionOf((await host.edge.info())?.region)
+    const edgeInfo = await host.edge.info()
+    this.#ownRegion = parseRegion(edgeInfo?.region)
+
     this.#capable = new Map()
-
     for (const about of announced) {
       if (about?.capabilities.includes(capability)) {
         this.#capable.set(about.peer, about.region)
@@ -184,10 +186,11 @@ export class RoomBalancer {
     }
   }
 
-  async #announcementOf(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
+  async #findAnnouncement(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
     const { dht, closed: signal } = this.#setup
     try {
-      return { ...(await dht.findPeer(peer, { signal })), peer }
+      const announcement = await dht.findPeer(peer, { signal })
+      return { ...announcement, peer }
     } catch (error) {
       const { code } = error as WaypostError
       if (code === 'not-found' || code === 'unverified') {
@@ -207,7 +210,11 @@ export class RoomBalancer {
       const { id } = member
       const region = this.#capable.get(id)
       if (region !== undefined) {
-        candidates.set(id, { id, region: regionOf(region), isConnected: !access.isCutOff(member) })
+        candidates.set(id, {
+          id,
+          region: parseRegion(region),
+          isConnected: !access.isCutOff(member),
+        })
       }
     }
 
@@ -215,11 +222,11 @@ export class RoomBalancer {
   }
 }
 
-function regionOf(name = ''): Region | undefined {
+function parseRegion(name = ''): Region | undefined {
   return isRegion(name) ? name : undefined
 }
 
-function outcomeOf(error: unknown): AttemptOutcome {
+function classifyFailure(error: unknown): AttemptOutcome {
   if (!(error instanceof WaypostError)) {
     return 'cancelled'
   }
@@ -228,11 +235,11 @@ function outcomeOf(error: unknown): AttemptOutcome {
     return 'unsent'
   }
 
-  const isOurs = ['aborted', 'closed', 'too-large'].includes(error.code)
-  return isOurs ? 'cancelled' : 'failed'
+  const isCausedByCaller = ['aborted', 'closed', 'too-large'].includes(error.code)
+  return isCausedByCaller ? 'cancelled' : 'failed'
 }
 
-function nobodyError(capability: string): WaypostError {
+function noCapablePeerError(capability: string): WaypostError {
   return new WaypostError('peer-unreachable', `no member of the room announces '${capability}'`, {
     hint: 'A peer must join the room, and list the capability in `dht.announce()`.',
   })

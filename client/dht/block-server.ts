@@ -4,9 +4,9 @@
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type BlockName,
+  createWantReader,
   encodeBlockHead,
   encodeMissing,
-  wantReader,
 } from '../../protocol/dht/block-exchange/frames.ts'
 import type { DhtDrop } from '../../protocol/dht/types.ts'
 import type { WaypostStream } from '../core/index.ts'
@@ -20,7 +20,7 @@ import type { WaypostStream } from '../core/index.ts'
 export const STREAMS_PER_PEER_MAX = 8
 export const STREAMS_MAX = 64
 
-interface Client {
+interface StreamState {
   readonly peer: PeerId
   isIdle: boolean
 }
@@ -29,7 +29,7 @@ export class BlockServer {
   readonly #find: (name: BlockName) => Promise<Uint8Array | undefined>
   readonly #dropped: (reason: DhtDrop) => void
   /** Open streams, ordered from least to most recently used. */
-  readonly #streams = new Map<WaypostStream, Client>()
+  readonly #streams = new Map<WaypostStream, StreamState>()
 
   constructor(
     find: (name: BlockName) => Promise<Uint8Array | undefined>,
@@ -39,16 +39,17 @@ export class BlockServer {
     this.#dropped = dropped
   }
 
+  /** Answers the requests on a new stream, or resets the stream if it exceeds a limit. */
   take(stream: WaypostStream): void {
-    const ofPeer = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer).length
-    if (ofPeer >= STREAMS_PER_PEER_MAX || !this.#makeRoom()) {
+    const streamsOfPeer = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer)
+    if (streamsOfPeer.length >= STREAMS_PER_PEER_MAX || !this.#makeRoom()) {
       this.#dropped('rate-limited')
       return stream.reset()
     }
 
-    const client = { peer: stream.peer, isIdle: true }
-    this.#streams.set(stream, client)
-    void this.#serve(stream, client)
+    const state = { peer: stream.peer, isIdle: true }
+    this.#streams.set(stream, state)
+    void this.#serve(stream, state)
       .catch(() => stream.reset())
       .finally(() => this.#streams.delete(stream))
   }
@@ -75,12 +76,12 @@ export class BlockServer {
     return false
   }
 
-  async #serve(stream: WaypostStream, client: Client): Promise<void> {
-    const { readable, writable } = stream
-    const [reader, writer] = [readable.getReader(), writable.getWriter()]
+  async #serve(stream: WaypostStream, state: StreamState): Promise<void> {
+    const reader = stream.readable.getReader()
+    const writer = stream.writable.getWriter()
     writer.closed.catch(() => {}) // The next write fails too.
 
-    const readWants = wantReader()
+    const readWants = createWantReader()
     for (;;) {
       const { done, value } = await reader.read()
       if (done) {
@@ -93,16 +94,16 @@ export class BlockServer {
         throw new TypeError(`malformed frame: ${frames}`)
       }
 
-      client.isIdle = false
-
+      state.isIdle = false
       for (const name of frames) {
-        await this.#answer(writer, await this.#find(name))
+        const bytes = await this.#find(name)
+        await this.#answer(writer, bytes)
       }
+      state.isIdle = true
 
-      client.isIdle = true
-
+      // Move the stream to the end of the order, unless it has been evicted.
       if (this.#streams.delete(stream)) {
-        this.#streams.set(stream, client)
+        this.#streams.set(stream, state)
       }
     }
   }

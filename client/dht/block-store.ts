@@ -10,12 +10,12 @@ import { create } from 'multiformats/hashes/digest'
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import { type BlockName, blockText } from '../../protocol/dht/block-exchange/frames.ts'
+import { type BlockName, blockId } from '../../protocol/dht/block-exchange/frames.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type { HashCode } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
 import { withLock } from '../core/index.ts'
-import { type ContentAddress, tryAddress } from './cids.ts'
+import { type ContentAddress, toContentAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
 /**
@@ -49,7 +49,7 @@ const MANIFEST = t.prefixed(
   }),
 )
 
-interface Listed {
+interface ListedBlock {
   readonly name: BlockName
   readonly length: number
 }
@@ -57,7 +57,7 @@ interface Listed {
 export interface StoredContent {
   readonly root: ContentAddress
   readonly untilMs: number
-  readonly blocks: readonly Listed[]
+  readonly blocks: readonly ListedBlock[]
 }
 
 type Changes = Map<string, Uint8Array | undefined>
@@ -68,7 +68,7 @@ export class BlockStore {
   readonly #nowMs: () => number
   readonly #contents = new Map<string, StoredContent>()
   /** Reference count of each block. */
-  readonly #uses = new Map<string, number>()
+  readonly #referenceCounts = new Map<string, number>()
   #bytes = 0
 
   private constructor(storage: Storage, nowMs: () => number) {
@@ -78,7 +78,7 @@ export class BlockStore {
 
   static async open(storage: Storage, nowMs: () => number = Date.now): Promise<BlockStore> {
     const store = new BlockStore(storage, nowMs)
-    await store.#withLock(async () => {})
+    await store.#withLock(async () => {}) // Taking the lock loads the index.
     return store
   }
 
@@ -95,8 +95,12 @@ export class BlockStore {
   }
 
   get(name: BlockName): Promise<Uint8Array | undefined> {
-    const text = blockText(name)
-    return this.#uses.has(text) ? this.#storage.get(blockName(text)) : Promise.resolve(undefined)
+    const id = blockId(name)
+    if (!this.#referenceCounts.has(id)) {
+      return Promise.resolve(undefined)
+    }
+
+    return this.#storage.get(blockKey(id))
   }
 
   /**
@@ -109,28 +113,31 @@ export class BlockStore {
 
       const known = this.#contents.get(tree.root.cid.toString())
       if (known !== undefined) {
-        return this.#prolong(known, Math.max(known.untilMs, untilMs))
+        return this.#extendLifetime(known, Math.max(known.untilMs, untilMs))
       }
 
-      const distinct = new Map(tree.blocks.map((block) => [blockText(block.address.block), block]))
-      const fresh = new Map([...distinct].filter(([text]) => !this.#uses.has(text)))
-      this.#checkRoom([...fresh.values()])
+      const distinct = new Map(tree.blocks.map((block) => [blockId(block.address.block), block]))
+      const newBlocks = new Map([...distinct].filter(([id]) => !this.#referenceCounts.has(id)))
+      this.#checkCapacity([...newBlocks.values()])
 
       const blocks = [...distinct.values()].map(({ address, bytes }) => ({
         name: address.block,
         length: bytes.length,
       }))
       const content = { root: tree.root, untilMs, blocks }
-      await this.#storage.commit(new Map([this.#entry(content, false)]))
-      this.#list(content)
+
+      // The manifest is written first and marked as incomplete, so that the blocks of an
+      // interrupted write can be found and deleted.
+      await this.#storage.commit(new Map([this.#manifestEntry(content, false)]))
+      this.#addToIndex(content)
 
       try {
-        await this.#write(fresh, signal)
-        await this.#storage.commit(new Map([this.#entry(content, true)]))
-      } catch (problem) {
+        await this.#writeBlocks(newBlocks, signal)
+        await this.#storage.commit(new Map([this.#manifestEntry(content, true)]))
+      } catch (error) {
         // Leftovers are deleted when the store next opens.
         await this.#forget(content).catch(() => {})
-        throw problem
+        throw error
       }
     })
   }
@@ -144,13 +151,13 @@ export class BlockStore {
     })
   }
 
-  async #write(fresh: ReadonlyMap<string, Block>, signal: AbortSignal): Promise<void> {
+  async #writeBlocks(newBlocks: ReadonlyMap<string, Block>, signal: AbortSignal): Promise<void> {
     let changes: Changes = new Map()
     let bytes = 0
 
-    for (const [text, block] of fresh) {
+    for (const [id, block] of newBlocks) {
       signal.throwIfAborted()
-      changes.set(blockName(text), block.bytes)
+      changes.set(blockKey(id), block.bytes)
       bytes += block.bytes.length
 
       if (bytes < COMMIT_BYTES) {
@@ -165,18 +172,18 @@ export class BlockStore {
     await this.#storage.commit(changes)
   }
 
-  async #prolong(content: StoredContent, untilMs: number): Promise<void> {
+  async #extendLifetime(content: StoredContent, untilMs: number): Promise<void> {
     const longer = { ...content, untilMs }
-    await this.#storage.commit(new Map([this.#entry(longer, true)]))
+    await this.#storage.commit(new Map([this.#manifestEntry(longer, true)]))
     this.#contents.set(content.root.cid.toString(), longer)
   }
 
   async #forget(content: StoredContent): Promise<void> {
-    const changes: Changes = new Map([[contentName(content.root.cid.toString()), undefined]])
+    const changes: Changes = new Map([[contentKey(content.root.cid.toString()), undefined]])
     for (const { name } of content.blocks) {
-      const text = blockText(name)
-      if (this.#uses.get(text) === 1) {
-        changes.set(blockName(text), undefined)
+      const id = blockId(name)
+      if (this.#referenceCounts.get(id) === 1) {
+        changes.set(blockKey(id), undefined)
       }
     }
 
@@ -184,38 +191,38 @@ export class BlockStore {
     this.#contents.delete(content.root.cid.toString())
 
     for (const { name, length } of content.blocks) {
-      const text = blockText(name)
-      const left = (this.#uses.get(text) ?? 1) - 1
-      if (left > 0) {
-        this.#uses.set(text, left)
-      } else if (this.#uses.delete(text)) {
+      const id = blockId(name)
+      const remaining = (this.#referenceCounts.get(id) ?? 1) - 1
+      if (remaining > 0) {
+        this.#referenceCounts.set(id, remaining)
+      } else if (this.#referenceCounts.delete(id)) {
         this.#bytes -= length
       }
     }
   }
 
-  #list(content: StoredContent): void {
+  #addToIndex(content: StoredContent): void {
     this.#contents.set(content.root.cid.toString(), content)
     for (const { name, length } of content.blocks) {
-      const text = blockText(name)
-      const uses = this.#uses.get(text) ?? 0
-      if (uses === 0) {
+      const id = blockId(name)
+      const references = this.#referenceCounts.get(id) ?? 0
+      if (references === 0) {
         this.#bytes += length
       }
 
-      this.#uses.set(text, uses + 1)
+      this.#referenceCounts.set(id, references + 1)
     }
   }
 
-  #checkRoom(fresh: readonly Block[]): void {
-    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) {
+  #checkCapacity(newBlocks: readonly Block[]): void {
+    const newBytes = newBlocks.reduce((sum, block) => sum + block.bytes.length, 0)
+    if (!this.hasRoom(newBytes)) {
       throw storeFullError(this)
     }
 
-    if (
-      this.#uses.size + fresh.length > STORED_BLOCKS_MAX ||
-      this.#contents.size >= STORED_CONTENTS_MAX
-    ) {
+    const hasTooManyBlocks = this.#referenceCounts.size + newBlocks.length > STORED_BLOCKS_MAX
+    const hasTooManyContents = this.#contents.size >= STORED_CONTENTS_MAX
+    if (hasTooManyBlocks || hasTooManyContents) {
       throw tooLarge(
         `at most ${STORED_CONTENTS_MAX} content items with ${STORED_BLOCKS_MAX} blocks in total can be stored; delete some with forget()`,
       )
@@ -233,38 +240,38 @@ export class BlockStore {
   /** Rebuilds the index, deleting content that has expired or whose write was interrupted. */
   async #load(): Promise<void> {
     this.#contents.clear()
-    this.#uses.clear()
+    this.#referenceCounts.clear()
     this.#bytes = 0
 
-    const over: StoredContent[] = []
-    for (const [, bytes] of await this.#storage.list(CONTENT)) {
-      const read = unpack(bytes)
-      if (read === undefined) {
+    const obsolete: StoredContent[] = []
+    for (const [, bytes] of await this.#storage.list(CONTENT_PREFIX)) {
+      const manifest = decodeManifest(bytes)
+      if (manifest === undefined) {
         continue
       }
 
-      this.#list(read.content)
+      this.#addToIndex(manifest.content)
 
-      if (!read.isComplete || read.content.untilMs <= this.#nowMs()) {
-        over.push(read.content)
+      if (!manifest.isComplete || manifest.content.untilMs <= this.#nowMs()) {
+        obsolete.push(manifest.content)
       }
     }
 
-    for (const content of over) {
+    for (const content of obsolete) {
       await this.#forget(content)
     }
   }
 
-  #entry(content: StoredContent, isComplete: boolean): [string, Uint8Array] {
-    return [contentName(content.root.cid.toString()), pack(content, isComplete)]
+  #manifestEntry(content: StoredContent, isComplete: boolean): [string, Uint8Array] {
+    return [contentKey(content.root.cid.toString()), encodeManifest(content, isComplete)]
   }
 }
 
-const CONTENT = 'content/'
-const contentName = (root: string) => CONTENT + root
-const blockName = (text: string) => `block/${text}`
+const CONTENT_PREFIX = 'content/'
+const contentKey = (root: string) => CONTENT_PREFIX + root
+const blockKey = (id: string) => `block/${id}`
 
-function pack({ root, untilMs, blocks }: StoredContent, isComplete: boolean): Uint8Array {
+function encodeManifest({ root, untilMs, blocks }: StoredContent, isComplete: boolean): Uint8Array {
   return t.encode(MANIFEST, {
     isComplete,
     untilMs: Math.floor(untilMs),
@@ -275,7 +282,7 @@ function pack({ root, untilMs, blocks }: StoredContent, isComplete: boolean): Ui
 }
 
 /** Returns undefined for a manifest in an unknown format, which is then left untouched. */
-function unpack(
+function decodeManifest(
   bytes: Uint8Array,
 ): { readonly content: StoredContent; readonly isComplete: boolean } | undefined {
   const manifest = t.tryDecode(MANIFEST, bytes)
@@ -284,8 +291,13 @@ function unpack(
   }
 
   const { isComplete, untilMs, codec, blocks } = manifest
-  const root = tryAddress(CID.createV1(codec, create(manifest.root.code, manifest.root.digest)))
-  return root && { content: { root, untilMs, blocks }, isComplete }
+  const multihash = create(manifest.root.code, manifest.root.digest)
+  const root = toContentAddress(CID.createV1(codec, multihash))
+  if (root === undefined) {
+    return undefined
+  }
+
+  return { content: { root, untilMs, blocks }, isComplete }
 }
 
 export function storeFullError({ bytesMax }: BlockStore): WaypostError {

@@ -22,9 +22,9 @@ export interface ContentAddress {
  * Parses a CID. Throws a TypeError or RangeError if the value is not a CID, or if its hash is
  * neither SHA-256 nor BLAKE3.
  */
-export function contentAddressOf(what: string, value: unknown): ContentAddress {
-  const cid = parsed(what, value)
-  const address = tryAddress(cid)
+export function parseContentAddress(what: string, value: unknown): ContentAddress {
+  const cid = parseCid(what, value)
+  const address = toContentAddress(cid)
   if (address === undefined) {
     throw new RangeError(`${what}: the CID's hash must be SHA-256 or BLAKE3, of 32 bytes`)
   }
@@ -33,7 +33,7 @@ export function contentAddressOf(what: string, value: unknown): ContentAddress {
 }
 
 /** Returns undefined if the CID uses an unsupported hash function. */
-export function tryAddress(cid: CID): ContentAddress | undefined {
+export function toContentAddress(cid: CID): ContentAddress | undefined {
   const { code, digest } = cid.multihash
   if (digest.length !== KEY_BYTES || !isHashCode(code)) {
     return undefined
@@ -42,11 +42,11 @@ export function tryAddress(cid: CID): ContentAddress | undefined {
   return { cid, codec: cid.code, block: { code, digest } }
 }
 
-export function cidOf(codec: number, digest: Uint8Array, code: HashCode = SHA2_256): CID {
+export function createCid(codec: number, digest: Uint8Array, code: HashCode = SHA2_256): CID {
   return CID.createV1(codec, create(code, digest))
 }
 
-function parsed(what: string, value: unknown): CID {
+function parseCid(what: string, value: unknown): CID {
   if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) {
     throw new TypeError(`${what}: a CID must be a string or a CID object`)
   }
@@ -60,13 +60,12 @@ function parsed(what: string, value: unknown): CID {
     // Fall through to the error below.
   }
 
-  throw new RangeError(
-    `${what}: not a CID: ${typeof value === 'string' ? JSON.stringify(value) : 'an object'}`,
-  )
+  const shown = typeof value === 'string' ? JSON.stringify(value) : 'an object'
+  throw new RangeError(`${what}: not a CID: ${shown}`)
 }
 
 /** The error for a block that matches its hash, but is not a part of a file that we can read. */
-export function unreadableBlock(what: string, cause?: unknown): WaypostError {
+export function unreadableBlockError(what: string, cause?: unknown): WaypostError {
   const hint = 'The DHT reads only raw blocks and UnixFS files.'
   return new WaypostError('unsupported', `a block of this CID is ${what}`, { cause, hint })
 }

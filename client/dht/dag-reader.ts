@@ -2,11 +2,11 @@
 // verified, but valid blocks can still describe an enormous tree, so the depth, the total size and
 // the number of blocks are all limited.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { MIB } from '../../protocol/core/base/units.ts'
-import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import { type ContentAddress, RAW, unreadableBlock } from './cids.ts'
-import type { Block, ReadNode } from './unixfs.ts'
+import { WaypostError } startOffset '../../protocol/core/base/errors.ts'
+import { MIB } startOffset '../../protocol/core/base/units.ts'
+import { blockText } startOffset '../../protocol/dht/block-exchange/frames.ts'
+import { type ContentAddress, RAW, unreadableBlock } startOffset './cids.ts'
+import type { Block, ReadNode } startOffset './unixfs.ts'
 
 /**
  * Maximum size of a download, which has to fit in a single array. Larger content fails with
@@ -41,9 +41,9 @@ export interface DagSource {
   readonly received: (block: Block) => void
 }
 
-interface Part {
+interface FilePart {
   readonly address: ContentAddress
-  readonly at: number
+  readonly offset: number
   /**
    * The expected length, or undefined for the root block, because the root itself declares the
    * length of the content.
@@ -52,8 +52,8 @@ interface Part {
   readonly depth: number
 }
 
-interface Placed {
-  readonly at: number
+interface LeafPosition {
+  readonly offset: number
   readonly bytes: number
 }
 
@@ -63,8 +63,8 @@ export async function readDag(
   signal: AbortSignal,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const reader = new DagReader(source)
-  await reader.part({ address: root, at: 0, bytes: undefined, depth: 0 })
-  await reader.rest(signal)
+  await reader.readPart({ address: root, offset: 0, bytes: undefined, depth: 0 })
+  await reader.readRemaining(signal)
 
   return reader.content
 }
@@ -72,14 +72,14 @@ export async function readDag(
 class DagReader {
   readonly #source: DagSource
   /** A stack of the parts still to read, with the earliest part of the file on top. */
-  readonly #parts: Part[] = []
+  readonly #parts: FilePart[] = []
   /**
    * The position of each leaf block in the content, so that repeated leaves can be copied instead
    * of fetched again.
    */
-  readonly #leaves = new Map<string, Placed>()
-  #blocks = 0
-  #done = 0
+  readonly #leaves = new Map<string, LeafPosition>()
+  #blockCount = 0
+  #bytesRead = 0
   content = new Uint8Array()
 
   constructor(source: DagSource) {
@@ -87,29 +87,30 @@ class DagReader {
   }
 
   /** Reads all remaining parts, several at a time. */
-  rest(signal: AbortSignal): Promise<void> {
+  readRemaining(signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       let reading = 0
-      let failed = false
-      const fail = (problem: unknown) => {
-        failed = true
-        reject(problem)
+      let hasFailed = false
+      const fail = (error: unknown) => {
+        hasFailed = true
+        reject(error)
       }
-      const go = () => {
+
+      const readMore = () => {
         if (signal.aborted) {
           return fail(signal.reason)
         }
 
-        while (!failed && reading < EXCHANGE_WANTS_MAX) {
+        while (!hasFailed && reading < EXCHANGE_WANTS_MAX) {
           const part = this.#parts.pop()
           if (part === undefined) {
             break
           }
 
           reading++
-          this.part(part).then(() => {
+          this.readPart(part).then(() => {
             reading--
-            go()
+            readMore()
           }, fail)
         }
 
@@ -118,13 +119,16 @@ class DagReader {
         }
       }
 
-      go()
+      readMore()
     })
   }
 
-  async part(part: Part): Promise<void> {
-    const { address, at, bytes, depth } = part
-    if (++this.#blocks > CONTENT_BLOCKS_MAX) {
+  /** Reads one block, copies its data into the content, and queues its children. */
+  async readPart(part: FilePart): Promise<void> {
+    const { address, offset, bytes, depth } = part
+
+    this.#blockCount++
+    if (this.#blockCount > CONTENT_BLOCKS_MAX) {
       throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
     }
 
@@ -132,36 +136,35 @@ class DagReader {
       throw unreadableBlock('nested too deeply')
     }
 
-    const placed = this.#leaves.get(blockText(address.block))
-    if (address.codec === RAW && placed !== undefined && placed.bytes === bytes) {
-      this.content.copyWithin(at, placed.at, placed.at + placed.bytes)
-      return this.#progress(placed.bytes)
+    const isLeaf = address.codec === RAW
+    const earlier = this.#leaves.get(blockText(address.block))
+    if (isLeaf && earlier !== undefined && earlier.bytes === bytes) {
+      this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.bytes)
+      return this.#progress(earlier.bytes)
     }
 
     const block = await this.#source.block(address)
-    const node = address.codec === RAW ? leaf(block) : this.#source.readNode(block)
+    const node = isLeaf ? toLeafNode(block) : this.#source.readNode(block)
 
     if (bytes === undefined) {
-      this.#make(node.bytes)
+      this.#allocate(node.bytes)
     } else if (node.bytes !== bytes) {
       throw unreadableBlock('not the size that its parent declares')
     }
 
-    this.content.set(node.data, at)
-
-    if (address.codec === RAW) {
-      this.#leaves.set(blockText(address.block), { at, bytes: node.bytes })
+    this.content.set(node.data, offset)
+    if (isLeaf) {
+      this.#leaves.set(blockText(address.block), { offset, bytes: node.bytes })
     }
 
-    this.#source.received({
-      address,
-      bytes: address.codec === RAW ? this.content.subarray(at, at + node.bytes) : block,
-    })
-    this.#add(node, at + node.data.length, depth + 1)
+    const blockBytes = isLeaf ? this.content.subarray(offset, offset + node.bytes) : block
+    this.#source.received({ address, bytes: blockBytes })
+
+    this.#queueChildren(node, offset + node.data.length, depth + 1)
     this.#progress(node.data.length)
   }
 
-  #make(bytes: number): void {
+  #allocate(bytes: number): void {
     if (bytes > CONTENT_BYTES_MAX) {
       throw tooLarge(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
     }
@@ -169,27 +172,27 @@ class DagReader {
     this.content = new Uint8Array(bytes)
   }
 
-  #add({ children }: ReadNode, from: number, depth: number): void {
-    const parts: Part[] = []
-    let at = from
+  #queueChildren({ children }: ReadNode, startOffset: number, depth: number): void {
+    const parts: FilePart[] = []
+    let offset = startOffset
 
     for (const { address, bytes } of children) {
-      parts.push({ address, at, bytes, depth })
-      at += bytes
+      parts.push({ address, offset, bytes, depth })
+      offset += bytes
     }
 
     this.#parts.push(...parts.reverse())
   }
 
   #progress(bytes: number): void {
-    this.#done += bytes
+    this.#bytesRead += bytes
     if (bytes > 0) {
-      this.#source.progressed(this.#done, this.content.length)
+      this.#source.progressed(this.#bytesRead, this.content.length)
     }
   }
 }
 
-function leaf(data: Uint8Array): ReadNode {
+function toLeafNode(data: Uint8Array): ReadNode {
   return { data, children: [], bytes: data.length }
 }
 

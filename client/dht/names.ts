@@ -38,26 +38,25 @@ export class Names {
   readonly #host: DhtHost
   readonly #identity: Identity
   readonly #queries: DhtQueries
-  readonly #seen: SequenceStore
+  readonly #sequences: SequenceStore
 
-  /**
-   * Publications of the same key run one at a time.
-   */
+  /** Publications of the same key run one at a time. */
   readonly #queues = new Map<string, SerialQueue>()
 
   constructor(host: DhtHost, identity: Identity, queries: DhtQueries, seen: SequenceStore) {
     this.#host = host
     this.#identity = identity
     this.#queries = queries
-    this.#seen = seen
+    this.#sequences = seen
   }
 
-  keyOf(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
+  deriveKey(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
     return kind === 'name' ? nameKey(this.#host.suite.hash, peer, salt) : Promise.resolve(peer)
   }
 
   async publish(name: NewName, signal: AbortSignal): Promise<PublishedRecord> {
-    const key = await this.keyOf(name.kind, this.#identity.id, name.salt)
+    const key = await this.deriveKey(name.kind, this.#identity.id, name.salt)
+
     const queueName = toBase64url(key)
     const queue = this.#queues.get(queueName) ?? new SerialQueue()
     this.#queues.set(queueName, queue)
@@ -75,14 +74,18 @@ export class Names {
     signal.throwIfAborted()
 
     // If this device has never published the name, another device with the same identity may have.
-    const own = await this.#seen.sequence('own', key)
-    let last: bigint = own ?? (await this.#found(key, name.kind, signal))?.record.sequence ?? 0n
+    let last = await this.#sequences.sequence('own', key)
+    if (last === undefined) {
+      const existing = await this.#findRecord(key, name.kind, signal)
+      last = existing?.record.sequence ?? 0n
+    }
 
     for (let attempt = 1; ; attempt++) {
       const sequence: bigint = last + 1n
 
       // Persist the sequence number before using it, so that it is never reused even after a crash.
-      await this.#seen.note('own', key, sequence)
+      await this.#sequences.note('own', key, sequence)
+
       const { ttlMs, ...fields } = name
       const terms = {
         ...fields,
@@ -94,22 +97,19 @@ export class Names {
       const record = await signRecord(this.#host.suite, this.#identity, terms)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
-        this.#seen.newest(record, this.#host.edge.clock.dateMs())
+        this.#sequences.newest(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
       }
 
-      const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
+      // Another device has published a newer version, so we continue from its sequence number.
+      const newer = await this.#findRecord(key, name.kind, signal)
       if (attempt >= PUBLISH_TRIES_MAX) {
-        throw new WaypostError(
-          'not-allowed',
-          'another device of this identity keeps publishing this name',
-          {
-            cause: 'stale',
-          },
-        )
+        const message = 'another device of this identity keeps publishing this name'
+        throw new WaypostError('not-allowed', message, { cause: 'stale' })
       }
 
-      last = there > sequence ? there : sequence
+      const newerSequence: bigint = newer?.record.sequence ?? sequence
+      last = newerSequence > sequence ? newerSequence : sequence
     }
   }
 
@@ -121,20 +121,20 @@ export class Names {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<FoundName> {
-    const key = await this.keyOf(kind, peer, salt)
-    const found = await this.#found(key, kind, signal, isThorough)
-    const hint = 'It may not have been published yet, or may have expired.'
-
-    if (!found) {
+    const key = await this.deriveKey(kind, peer, salt)
+    const found = await this.#findRecord(key, kind, signal, isThorough)
+    if (found === undefined) {
+      const hint = 'It may not have been published yet, or may have expired.'
       throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
     }
 
-    const record = this.#seen.newest(found.record, this.#host.edge.clock.dateMs())
+    // If we have a newer version in memory than the one that was found, we return that one.
+    const record = this.#sequences.newest(found.record, this.#host.edge.clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
       this.#host.report.dropped('stale')
     }
 
-    const seen = await this.#seen.sequence('seen', key)
+    const seen = await this.#sequences.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
       this.#host.report.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', {
@@ -142,25 +142,23 @@ export class Names {
       })
     }
 
-    await this.#seen.note('seen', key, record.sequence)
-    const value = readSigned(record.bytes)?.value as Uint8Array
-    const isFound = record === found.record
+    await this.#sequences.note('seen', key, record.sequence)
 
-    return {
-      value,
-      sequence: record.sequence,
-      expiresAt: isFound ? found.expiresAtMs : expiryOf(record),
-    }
+    const value = readSigned(record.bytes)?.value as Uint8Array
+    const expiresAt = record === found.record ? found.expiresAtMs : expiryOf(record)
+    return { value, sequence: record.sequence, expiresAt }
   }
 
-  async #found(
+  async #findRecord(
     key: Key,
     kind: SignedKind,
     signal: AbortSignal,
     isThorough = false,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
-    const last = kind === 'name' ? this.#seen.last(key, this.#host.edge.clock.dateMs()) : undefined
+    const last =
+      kind === 'name' ? this.#sequences.last(key, this.#host.edge.clock.dateMs()) : undefined
     const known = last && { record: last, expiresAtMs: expiryOf(last) }
+
     const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
     if (found === undefined) {
       return undefined

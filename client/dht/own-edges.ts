@@ -10,7 +10,8 @@ import { edgeUrl, getEdges } from '../core/internals.ts'
  */
 export function ownEdges(host: FeatureHost): readonly string[] {
   const edges = [host.edge, ...getEdges(host).configured]
-  return [...new Set(edges.map(({ url }) => url.href))]
-    .filter((url) => edgeUrl(url, false) === url)
-    .slice(0, OWN_EDGES_MAX)
+  const urls = new Set(edges.map(({ url }) => url.href))
+  const origins = [...urls].filter((url) => edgeUrl(url, false) === url)
+
+  return origins.slice(0, OWN_EDGES_MAX)
 }

@@ -77,7 +77,7 @@ type Verdict<Value> =
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
 
 /** Refusals that are worth retrying. */
-const TEMPORARY: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
+const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
 
 const EXPIRED_HINT =
   'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
@@ -116,40 +116,39 @@ export class DhtQueries {
         return this.#unexpected()
       }
 
-      const record = await verifyRecord(
-        this.#host.suite,
-        answer.bytes,
-        key,
-        this.#host.edge.clock.dateMs(),
-      )
-
+      const dateMs = this.#host.edge.clock.dateMs()
+      const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
       if (typeof record === 'string') {
         return this.#invalid(record)
       }
 
-      return {
-        kind: 'found',
-        value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) },
-      }
+      const expiresAtMs = Math.min(answer.expiresAtMs, recordExpiresAtMs(record))
+      return { kind: 'found', value: { record, expiresAtMs } }
     }
 
     const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
-    void this.#compare(edge, mesh)
-    return (
-      resultOf(await best(edge, mesh)) ?? ((await edge).kind === 'unreachable' ? known : undefined)
-    )
+    void this.#reportDisagreement(edge, mesh)
+
+    const found = unwrapVerdict(await awaitBestVerdict(edge, mesh))
+    if (found !== undefined) {
+      return found
+    }
+
+    const edgeVerdict = await edge
+    return edgeVerdict.kind === 'unreachable' ? known : undefined
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
   async put(key: Key, record: Uint8Array, signal: AbortSignal): Promise<number | 'stale'> {
     const stored = await this.#write({ kind: 'put', key, record }, signal)
     const isStale = stored.kind === 'refused' && (stored.error as WaypostError).cause === 'stale'
-    return isStale ? 'stale' : (resultOf(stored) as number)
+    return isStale ? 'stale' : (unwrapVerdict(stored) as number)
   }
 
   /** Stores a provider list, and resolves to its expiry time. */
   async provide(announcement: Uint8Array, signal: AbortSignal): Promise<number> {
-    return resultOf(await this.#write({ kind: 'provide', announcement }, signal)) as number
+    const stored = await this.#write({ kind: 'provide', announcement }, signal)
+    return unwrapVerdict(stored) as number
   }
 
   /**
@@ -163,14 +162,10 @@ export class DhtQueries {
     isThorough = false,
   ): Promise<readonly Provider[]> {
     const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
-    const { edge, mesh } = this.#queryBoth(
-      { kind: 'providers', key, limit, near: '' },
-      check,
-      signal,
-      isThorough,
-    )
+    const request = { kind: 'providers', key, limit, near: '' } as const
+    const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
 
-    return resultOf(await best(edge, mesh)) ?? []
+    return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
   }
 
   async #checkProviders(
@@ -192,8 +187,9 @@ export class DhtQueries {
     const found = new Map<string, Provider>()
     let failure: Verdict<never> = NOTHING
 
-    for (const { peer, head: at, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
-      const head = heads[at] ?? 'malformed'
+    for (const entry of answer.providers.slice(0, limit)) {
+      const { peer, index, path, expiresAtMs } = entry
+      const head = heads[entry.head] ?? 'malformed'
       if (typeof head === 'string') {
         failure = this.#invalid(head)
       } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
@@ -226,10 +222,13 @@ export class DhtQueries {
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
       answer.kind === 'stored' ? { kind: 'found', value: answer.expiresAtMs } : this.#unexpected()
-    const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
+
     const edge = this.#verify(this.#queryEdge(request, signal), check)
     const writeToMesh = () => this.#verify(this.#queryMesh(request, signal, edge, false), check)
-    const early = isSmall ? writeToMesh() : undefined
+
+    const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
+    const eagerWrite = isSmall ? writeToMesh() : undefined
+
     const verdict = await edge
     const isFinal =
       verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
@@ -238,7 +237,8 @@ export class DhtQueries {
     }
 
     signal.throwIfAborted()
-    return better(verdict, await (early ?? writeToMesh()))
+    const meshVerdict = await (eagerWrite ?? writeToMesh())
+    return chooseVerdict(verdict, meshVerdict)
   }
 
   /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
@@ -273,9 +273,8 @@ export class DhtQueries {
     }
 
     const { kind } = await edge
-    return kind === 'unreachable' || kind === 'refused'
-      ? this.#mesh.query(request, signal, true)
-      : answer
+    const hasEdgeFailed = kind === 'unreachable' || kind === 'refused'
+    return hasEdgeFailed ? this.#mesh.query(request, signal, true) : answer
   }
 
   async #verify<Value>(
@@ -292,7 +291,7 @@ export class DhtQueries {
         return NOTHING
       }
 
-      return answer.kind === 'refused' ? refused(answer) : await check(answer)
+      return answer.kind === 'refused' ? toRefusedVerdict(answer) : await check(answer)
     } catch (error) {
       return { kind: 'unreachable', error }
     }
@@ -302,16 +301,17 @@ export class DhtQueries {
    * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A
    * newer record at the edge is normal, since the mesh can lag by minutes.
    */
-  async #compare(
+  async #reportDisagreement(
     edge: Promise<Verdict<FoundRecord>>,
     mesh: Promise<Verdict<FoundRecord>>,
   ): Promise<void> {
-    const [ours, theirs] = [await edge, await mesh]
-    if (ours.kind !== 'found' || theirs.kind !== 'found') {
+    const fromEdge = await edge
+    const fromMesh = await mesh
+    if (fromEdge.kind !== 'found' || fromMesh.kind !== 'found') {
       return
     }
 
-    if (compareRecords(theirs.value.record, ours.value.record) > 0) {
+    if (compareRecords(fromMesh.value.record, fromEdge.value.record) > 0) {
       this.#host.report.dropped('disagreement')
     }
   }
@@ -325,8 +325,9 @@ export class DhtQueries {
   }
 
   #invalid(why: DhtRefusal): Verdict<never> {
-    this.#host.report.dropped(dropOf(why))
-    const options = { cause: why, ...(why === 'expired' && { hint: EXPIRED_HINT }) }
+    this.#host.report.dropped(toDropReason(why))
+
+    const options = why === 'expired' ? { cause: why, hint: EXPIRED_HINT } : { cause: why }
     return {
       kind: 'invalid',
       error: new WaypostError('unverified', `the answer failed verification: ${why}`, options),
@@ -340,7 +341,7 @@ const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
  * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
  * one more second to answer.
  */
-async function best<Value>(
+async function awaitBestVerdict<Value>(
   edge: Promise<Verdict<Value>>,
   mesh: Promise<Verdict<Value>>,
 ): Promise<Verdict<Value>> {
@@ -354,11 +355,11 @@ async function best<Value>(
   })
 
   const first = await Promise.race([edge, slowEdge])
-  return first.kind === 'found' ? first : better(first, await mesh)
+  return first.kind === 'found' ? first : chooseVerdict(first, await mesh)
 }
 
 /** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
-function better<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
+function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
   if (mesh.kind === 'found') {
     return mesh
   }
@@ -366,7 +367,8 @@ function better<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Valu
   return edge.kind === 'unreachable' && mesh.kind !== 'unreachable' ? mesh : edge
 }
 
-function resultOf<Value>(verdict: Verdict<Value>): Value | undefined {
+/** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
+function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined {
   if (verdict.kind === 'found') {
     return verdict.value
   }
@@ -386,38 +388,40 @@ function isEmpty(answer: DhtAnswer): boolean {
 }
 
 function isTemporary(reason: unknown): boolean {
-  return TEMPORARY.includes(reason as DhtRefusal)
+  return TEMPORARY_REFUSALS.includes(reason as DhtRefusal)
 }
 
-function refused({
+function toRefusedVerdict({
   reason,
   retryAfterMs,
 }: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
-  const options = {
-    cause: reason,
-    ...(retryAfterMs > 0 && { retryAfterMs }),
-    ...(reason === 'expired' && { hint: EXPIRED_HINT }),
+  const options: { cause: DhtRefusal; retryAfterMs?: number; hint?: string } = { cause: reason }
+  if (retryAfterMs > 0) {
+    options.retryAfterMs = retryAfterMs
   }
 
-  const code =
-    reason === 'quota' || reason === 'rate-limited'
-      ? reason
-      : isTemporary(reason)
-        ? 'edge-unreachable'
-        : 'not-allowed'
-
-  return {
-    kind: 'refused',
-    error: new WaypostError(code, `the DHT refused the request: ${reason}`, options),
+  if (reason === 'expired') {
+    options.hint = EXPIRED_HINT
   }
+
+  const message = `the DHT refused the request: ${reason}`
+  return { kind: 'refused', error: new WaypostError(toErrorCode(reason), message, options) }
 }
 
-function dropOf(why: DhtRefusal): DhtDrop {
-  const reasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
-  return reasons.find((reason) => reason === why) ?? 'malformed'
+function toErrorCode(reason: DhtRefusal): WaypostError['code'] {
+  if (reason === 'quota' || reason === 'rate-limited') {
+    return reason
+  }
+
+  return isTemporary(reason) ? 'edge-unreachable' : 'not-allowed'
 }
 
-function endOf(record: StoredRecord): number {
+function toDropReason(why: DhtRefusal): DhtDrop {
+  const dropReasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
+  return dropReasons.find((known) => known === why) ?? 'malformed'
+}
+
+function recordExpiresAtMs(record: StoredRecord): number {
   if (record.kind === 'ipns') {
     return record.expiresAtMs
   }

@@ -10,49 +10,51 @@ import type { EdgeClock } from '../core/internals.ts'
  */
 const RETRY_MS = 60_000
 
-interface Entry {
+interface Renewal {
   atMs: number
   /** Resolves to the time of the next renewal, or to undefined if no further renewal is needed. */
   readonly publish: () => Promise<number | undefined>
 }
 
 export class Republisher {
-  readonly #all = new Map<string, Entry>()
+  readonly #renewals = new Map<string, Renewal>()
   #alarm: Alarm | undefined
-  #closed = false
+  #isClosed = false
   readonly #clock: EdgeClock
   readonly #onFailure: (error: unknown) => void
 
   constructor(clock: EdgeClock, onFailure: (error: unknown) => void) {
     this.#onFailure = onFailure
     this.#clock = clock
+
     // The clock is resynchronized after the device wakes from sleep, and renewals may be overdue by
     // then.
-    clock.onSet(() => this.#rearm())
+    clock.onSet(() => this.#resetAlarm())
   }
 
   set(name: string, atMs: number, publish: () => Promise<number | undefined>): void {
-    this.#all.set(name, { atMs, publish })
-    this.#rearm()
+    this.#renewals.set(name, { atMs, publish })
+    this.#resetAlarm()
   }
 
   close(): void {
-    this.#closed = true
-    this.#all.clear()
-    this.#rearm()
+    this.#isClosed = true
+    this.#renewals.clear()
+    this.#resetAlarm()
   }
 
-  #rearm(): void {
+  #resetAlarm(): void {
     this.#alarm?.cancel()
-    const atMs = Math.min(...[...this.#all.values()].map((renewal) => renewal.atMs))
+
+    const atMs = Math.min(...[...this.#renewals.values()].map((renewal) => renewal.atMs))
     const inMs = atMs - this.#clock.dateMs()
     this.#alarm = Number.isFinite(inMs)
-      ? setAlarm(nowMs() + inMs, () => void this.#ring())
+      ? setAlarm(nowMs() + inMs, () => void this.#renewDue())
       : undefined
   }
 
-  async #ring(): Promise<void> {
-    for (const [name, renewal] of this.#all) {
+  async #renewDue(): Promise<void> {
+    for (const [name, renewal] of this.#renewals) {
       if (renewal.atMs > this.#clock.dateMs()) {
         continue
       }
@@ -64,19 +66,20 @@ export class Republisher {
         return renewal.atMs
       })
 
-      if (this.#all.get(name) !== renewal) {
+      // The entry may have been replaced while it was being published.
+      if (this.#renewals.get(name) !== renewal) {
         continue
       }
 
       if (nextMs === undefined) {
-        this.#all.delete(name)
+        this.#renewals.delete(name)
       } else {
         renewal.atMs = nextMs
       }
     }
 
-    if (!this.#closed) {
-      this.#rearm()
+    if (!this.#isClosed) {
+      this.#resetAlarm()
     }
   }
 }

@@ -44,7 +44,8 @@ export class SequenceStore {
   }
 
   async sequence(origin: SequenceOrigin, key: Uint8Array): Promise<bigint | undefined> {
-    return (await this.#page(origin, key)).get(toBase64url(key))?.sequence
+    const page = await this.#page(origin, key)
+    return page.get(toBase64url(key))?.sequence
   }
 
   /**
@@ -55,13 +56,11 @@ export class SequenceStore {
     const page = await this.#page(origin, key)
     const name = toBase64url(key)
     const known = page.get(name)
+    const isNewer = known === undefined || sequence > known.sequence
 
-    page.set(name, {
-      key: key.slice(),
-      sequence: known && known.sequence > sequence ? known.sequence : sequence,
-    })
-
-    if (known !== undefined && known.sequence >= sequence) {
+    // Setting an unchanged entry still marks it as recently used.
+    page.set(name, { key: key.slice(), sequence: isNewer ? sequence : known.sequence })
+    if (!isNewer) {
       return
     }
 
@@ -98,7 +97,8 @@ export class SequenceStore {
 
     // A page that cannot be decoded is treated as empty. Storage is authenticated, so only a newer
     // release can have written such a page.
-    for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? []) {
+    const entries = bytes === undefined ? undefined : t.tryDecode(PAGE, bytes)
+    for (const entry of entries ?? []) {
       page.set(toBase64url(entry.key), entry)
     }
 
@@ -111,13 +111,12 @@ export class SequenceStore {
    */
   async #save(pageKey: string, page: Page): Promise<void> {
     await withLock(this.#storage, pageKey, async () => {
-      for (const [name, stored] of await this.#read(pageKey)) {
+      const storedPage = await this.#read(pageKey)
+      for (const [name, stored] of storedPage) {
         const known = page.get(name)
-        if (
-          known === undefined
-            ? page.size < SEQUENCES_PER_PAGE_MAX
-            : known.sequence < stored.sequence
-        ) {
+        const fitsAsNew = known === undefined && page.size < SEQUENCES_PER_PAGE_MAX
+        const isNewer = known !== undefined && stored.sequence > known.sequence
+        if (fitsAsNew || isNewer) {
           page.set(name, stored)
         }
       }
@@ -127,6 +126,7 @@ export class SequenceStore {
   }
 }
 
+/** The first four bits of a key select one of the sixteen pages. */
 function storageKey(origin: SequenceOrigin, key: Uint8Array): string {
   return `${origin}/${(key[0] as number) >> 4}`
 }

@@ -7,9 +7,16 @@ import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { digestOf } from '../../protocol/dht/crypto/digest.ts'
+import { computeDigest } from '../../protocol/dht/crypto/digest.ts'
 import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
-import { type ContentAddress, cidOf, DAG_PB, RAW, tryAddress, unreadableBlock } from './cids.ts'
+import {
+  type ContentAddress,
+  createCid,
+  DAG_PB,
+  RAW,
+  toContentAddress,
+  unreadableBlockError,
+} from './cids.ts'
 
 /**
  * Content is split into blocks of this size. It matches the default of IPFS tools, so the same
@@ -53,27 +60,29 @@ export async function buildTree(
   code: HashCode = SHA2_256,
 ): Promise<FileTree> {
   const blocks: Block[] = []
-  const block = async (codec: number, content: Uint8Array): Promise<Branch> => {
-    const address = tryAddress(
-      cidOf(codec, await digestOf(hash, code, content), code),
-    ) as ContentAddress
+  const addBlock = async (codec: number, content: Uint8Array): Promise<Branch> => {
+    const digest = await computeDigest(hash, code, content)
+    const address = toContentAddress(createCid(codec, digest, code)) as ContentAddress
     blocks.push({ address, bytes: content })
 
     return { address, contentBytes: content.length, treeBytes: content.length }
   }
 
+  // Empty content still gets one leaf.
   let level: Branch[] = []
-  for (let at = 0; at === 0 || at < bytes.length; at += BLOCK_CHUNK_BYTES) {
+  for (let offset = 0; offset === 0 || offset < bytes.length; offset += BLOCK_CHUNK_BYTES) {
     signal.throwIfAborted()
-    level.push(await block(RAW, bytes.subarray(at, at + BLOCK_CHUNK_BYTES)))
-    progressed(Math.min(bytes.length, at + BLOCK_CHUNK_BYTES))
+
+    const end = Math.min(bytes.length, offset + BLOCK_CHUNK_BYTES)
+    level.push(await addBlock(RAW, bytes.subarray(offset, end)))
+    progressed(end)
   }
 
   while (level.length > 1) {
     const above: Branch[] = []
-    for (let at = 0; at < level.length; at += NODE_LINKS) {
-      const children = level.slice(at, at + NODE_LINKS)
-      const { address, treeBytes } = await block(DAG_PB, nodeOver(children))
+    for (let start = 0; start < level.length; start += NODE_LINKS) {
+      const children = level.slice(start, start + NODE_LINKS)
+      const { address, treeBytes } = await addBlock(DAG_PB, encodeInnerNode(children))
       above.push({
         address,
         contentBytes: sum(children.map(({ contentBytes }) => contentBytes)),
@@ -94,14 +103,14 @@ interface Branch {
   readonly treeBytes: number
 }
 
-function nodeOver(children: readonly Branch[]): Uint8Array {
+function encodeInnerNode(children: readonly Branch[]): Uint8Array {
   const blockSizes = children.map(({ contentBytes }) => BigInt(contentBytes))
   const links = children.map(({ address, treeBytes }) => createLink('', treeBytes, address.cid))
   return encode(createNode(new UnixFS({ type: 'file', blockSizes }).marshal(), links))
 }
 
 function sum(numbers: readonly number[]): number {
-  return numbers.reduce((total, each) => total + each, 0)
+  return numbers.reduce((total, value) => total + value, 0)
 }
 
 export interface Child {
@@ -118,24 +127,24 @@ export interface ReadNode {
 
 /** Parses a verified block. Throws `unsupported` if the block is not part of a UnixFS file. */
 export function readNode(block: Uint8Array): ReadNode {
-  const { fs, links } = decoded(block)
+  const { fs, links } = decodeNode(block)
   if (fs.type !== 'file' && fs.type !== 'raw') {
-    throw unreadableBlock(`a ${fs.type}, not a file`)
+    throw unreadableBlockError(`a ${fs.type}, not a file`)
   }
 
   if (links.length > NODE_LINKS_MAX) {
-    throw unreadableBlock(`a node with too many links (${links.length})`)
+    throw unreadableBlockError(`a node with too many links (${links.length})`)
   }
 
   if (links.length !== fs.blockSizes.length) {
-    throw unreadableBlock('a node whose block sizes do not match its links')
+    throw unreadableBlockError('a node whose block sizes do not match its links')
   }
 
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
-    const address = tryAddress(Hash)
+    const address = toContentAddress(Hash)
     if (address === undefined) {
-      throw unreadableBlock('a node whose links use an unsupported hash function')
+      throw unreadableBlockError('a node whose links use an unsupported hash function')
     }
 
     const bytes = Number(fs.blockSizes[i])
@@ -143,7 +152,7 @@ export function readNode(block: Uint8Array): ReadNode {
     // Empty parts are never needed, and they would let a hostile tree have many blocks without
     // exceeding the size limit.
     if (!Number.isSafeInteger(bytes) || bytes <= 0) {
-      throw unreadableBlock('a node with a link to an empty part')
+      throw unreadableBlockError('a node with a link to an empty part')
     }
 
     return { address, bytes }
@@ -152,15 +161,15 @@ export function readNode(block: Uint8Array): ReadNode {
   return { data, children, bytes: data.length + sum(children.map(({ bytes }) => bytes)) }
 }
 
-function decoded(block: Uint8Array) {
+function decodeNode(block: Uint8Array) {
   try {
     const { Data, Links } = decode(block)
     if (Data !== undefined) {
       return { fs: UnixFS.unmarshal(Data), links: Links }
     }
   } catch (cause) {
-    throw unreadableBlock('not a UnixFS node', cause)
+    throw unreadableBlockError('not a UnixFS node', cause)
   }
 
-  throw unreadableBlock('not a UnixFS node')
+  throw unreadableBlockError('not a UnixFS node')
 }

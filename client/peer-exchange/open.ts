@@ -21,9 +21,9 @@ export function open(waypost: Waypost): void {
   // If the configured edge is down from the start, the edges from earlier sessions are the only
   // ones that the client can fail over to.
   if (host.self.isPersistent) {
-    void readReferredEdges(host).then((edges) =>
-      getEdges(host).recommend(rankReferredEdges(edges, host.self.network)),
-    )
+    void readReferredEdges(host).then((edges) => {
+      getEdges(host).recommend(rankReferredEdges(edges, host.self.network))
+    })
   }
 
   const start = lazy(async () => {
@@ -41,13 +41,21 @@ export function open(waypost: Waypost): void {
       timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
     }
   })
-
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
-  host.peers.onMessage(
-    (from, bytes) => void start().then((exchange) => exchange.onMessage(from.id, bytes), ignore),
-  )
-  getEdges(host).on('outage', () => void start().then((exchange) => exchange.queryPeers(), ignore))
-  extendDht(waypost, { findPeers: async (limit, signal) => (await start()).peers(limit, signal) })
+
+  // Anything that needs peer exchange starts it early.
+  host.peers.onMessage((from, bytes) => {
+    void start().then((exchange) => exchange.onMessage(from.id, bytes), ignore)
+  })
+  getEdges(host).on('outage', () => {
+    void start().then((exchange) => exchange.queryPeers(), ignore)
+  })
+  extendDht(waypost, {
+    async findPeers(limit, signal) {
+      const exchange = await start()
+      return exchange.peers(limit, signal)
+    },
+  })
 }
 
 /** Discards an error that `start` has already reported. */

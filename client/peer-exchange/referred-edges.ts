@@ -32,23 +32,27 @@ export async function readReferredEdges(
     .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
     .catch(host.report.failure('reading recommended edges'))
 
-  return (Array.isArray(stored) ? stored : [])
+  if (!Array.isArray(stored)) {
+    return []
+  }
+
+  return stored
     .slice(0, REFERRED_EDGES_STORED_MAX)
-    .flatMap((entry) => {
-      const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
-      const url = referredUrl(host, text)
-      const hasReferrers =
-        Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
-      if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') {
-        return []
-      }
+    .map((entry) => parseReferredEdge(host, entry))
+    .filter((edge) => edge !== undefined)
+    .filter((edge) => dateMs - edge.referredAtMs < REFERRED_EDGE_RETENTION_MS)
+}
 
-      if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) {
-        return []
-      }
+function parseReferredEdge(host: FeatureHost, entry: unknown): ReferredEdge | undefined {
+  const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
+  const url = referredUrl(host, text)
+  const hasReferrers =
+    Array.isArray(referrers) && referrers.every((referrer) => typeof referrer === 'string')
+  if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') {
+    return undefined
+  }
 
-      return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
-    })
+  return { url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }
 }
 
 /**
@@ -56,7 +60,8 @@ export async function readReferredEdges(
  * parties.
  */
 export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
-  if (!getEdges(host).recommend(rankReferredEdges(edges, host.self.network))) {
+  const isAllowed = getEdges(host).recommend(rankReferredEdges(edges, host.self.network))
+  if (!isAllowed) {
     return
   }
 
@@ -73,11 +78,12 @@ export function rankReferredEdges(
   edges: readonly ReferredEdge[],
   network: string,
 ): readonly string[] {
-  const ranked = (hasSeveral: boolean) =>
-    rendezvousOrder(
-      edges.filter(({ referrers }) => referrers.length > 1 === hasSeveral).map(({ url }) => url),
-      network,
-    )
+  const rank = (group: readonly ReferredEdge[]) => {
+    const urls = group.map(({ url }) => url)
+    return rendezvousOrder(urls, network)
+  }
 
-  return [...ranked(true), ...ranked(false)]
+  const confirmed = edges.filter(({ referrers }) => referrers.length > 1)
+  const unconfirmed = edges.filter(({ referrers }) => referrers.length <= 1)
+  return [...rank(confirmed), ...rank(unconfirmed)]
 }

@@ -8,9 +8,9 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import {
+  readUserJson,
   type SigningSession,
   TopicSignatures,
-  userOf,
 } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
 import {
@@ -24,7 +24,7 @@ import {
   messageHeader,
   NONCE_BYTES,
   type PublisherKey,
-  partsOf,
+  splitMessage,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
@@ -36,7 +36,7 @@ const RENEWAL_MS = 60_000
 /** What a message decodes to if it has no value, and only names its predecessor. */
 export const NO_VALUE = Symbol('no value')
 
-export interface Checked {
+export interface CheckResult {
   readonly verdict: Verdict
   readonly value?: unknown
 }
@@ -51,7 +51,7 @@ export class TopicCodec {
    * peer may publish.
    */
   #edgeKey: Uint8Array = NO_BYTES
-  readonly #users = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
+  readonly #endorsedUsers = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
   #key: SigningSession | undefined
   #lastTimeMs = 0
 
@@ -98,29 +98,27 @@ export class TopicCodec {
     originalId?: string,
   ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
-    const key = await this.#keyAt(nowMs)
+    const key = await this.#currentKey(nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
 
     const header = messageHeader(
       key.publisherKey.session,
       this.#lastTimeMs,
-      {
-        ...flags,
-        isCompressed: compressed !== undefined,
-      },
+      { ...flags, isCompressed: compressed !== undefined },
       previousId,
       originalId,
     )
 
     const body = await this.#cipher.seal(header, compressed ?? plain)
     if (body.length > BODY_BYTES_MAX) {
-      throw tooLarge(plain.length)
+      throw messageTooLargeError(plain.length)
     }
 
-    return { publisherKey: key.publisherKey, message: await key.sign(header, body) }
+    const message = await key.sign(header, body)
+    return { publisherKey: key.publisherKey, message }
   }
 
-  async checkPublisherKey(publisherKey: PublisherKey): Promise<Checked> {
+  async checkPublisherKey(publisherKey: PublisherKey): Promise<CheckResult> {
     if (!(await this.#signatures.isPublisherKey(publisherKey))) {
       return { verdict: 'forged' }
     }
@@ -130,21 +128,22 @@ export class TopicCodec {
       return { verdict: 'valid' }
     }
 
+    // The edge's key may be replaced during the check.
     const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey)
     if (!isEndorsed || edgeKey !== this.#edgeKey) {
       return { verdict: 'invalid' }
     }
 
-    this.#users.set(publisherKey, JSON.parse(userOf(publisherKey)))
+    this.#endorsedUsers.set(publisherKey, JSON.parse(readUserJson(publisherKey)))
     return { verdict: 'valid' }
   }
 
-  async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<Checked> {
+  async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<CheckResult> {
     if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
       return { verdict: 'forged' }
     }
 
-    const { header, body } = partsOf(message)
+    const { header, body } = splitMessage(message)
     const opened = await this.#cipher.open(header, body)
     if (opened === undefined) {
       return { verdict: 'invalid' }
@@ -170,19 +169,17 @@ export class TopicCodec {
   }
 
   contactOf(publisherKey: PublisherKey): Contact {
-    return { ...this.#users.get(publisherKey), id: publisherKey.peer }
+    return { ...this.#endorsedUsers.get(publisherKey), id: publisherKey.peer }
   }
 
-  async #keyAt(nowMs: number): Promise<SigningSession> {
+  async #currentKey(nowMs: number): Promise<SigningSession> {
     // If our clock was ahead and the relay has corrected it, we need a new key, because the
     // timestamps of messages signed with one key must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
-    if (
-      this.#key !== undefined &&
-      !wasAhead &&
-      nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS
-    ) {
-      return this.#key
+    const key = this.#key
+    const isFresh = key !== undefined && nowMs < key.publisherKey.expiresAtMs - RENEWAL_MS
+    if (isFresh && !wasAhead) {
+      return key
     }
 
     const { self, suite } = this.#host
@@ -197,7 +194,7 @@ export class TopicCodec {
   }
 }
 
-export function tooLarge(bytes: number): WaypostError {
+export function messageTooLargeError(bytes: number): WaypostError {
   return new WaypostError(
     'too-large',
     `send: the message is ${bytes} bytes long, but a topic allows at most ${BODY_BYTES_MAX} bytes after compression`,

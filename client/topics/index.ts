@@ -37,6 +37,7 @@ export async function openTopic<Message = unknown>(
   options: TopicOptions<Message> = {},
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
+
   const { password, schema = null, gossip, compress } = options
   const host = getFeatureHost(waypost, 'topics')
   const { suite } = host
@@ -57,11 +58,11 @@ export async function openTopic<Message = unknown>(
       gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }),
     },
     create: async (resource) => {
-      const found = await cipher
+      const readyCipher = await cipher
       resource.closed.throwIfAborted()
-      return new Subscription(host, name, found, options, resource).opened
+      return new Subscription(host, name, readyCipher, options, resource).opened
     },
-    api: (subscription, handle) => subscription.apiOf(handle),
+    api: (subscription, handle) => subscription.createApi(handle),
   }) as Promise<Topic<Message>>
 }
 

@@ -42,13 +42,13 @@ export class Neighbours {
   #size = 0
   #groups: (Groups & { readonly count: number }) | undefined
   #wantsGroups = true
-  #regrouping: ReturnType<typeof setTimeout> | undefined
+  #regroupTimer: ReturnType<typeof setTimeout> | undefined
   #isRelayPeer = true
 
   constructor(ports: NeighbourPorts) {
     this.#ports = ports
     ports.closed.addEventListener('abort', () => {
-      clearTimeout(this.#regrouping)
+      clearTimeout(this.#regroupTimer)
       this.#overlay?.leave()
     })
   }
@@ -64,31 +64,38 @@ export class Neighbours {
   fromRelay(frame: TopicFrame): void {
     this.#updateForwarding()
 
-    if (frame.kind === 'welcome') {
-      this.#edgeKey = toBase64url(frame.edgeKey)
+    switch (frame.kind) {
+      case 'welcome':
+        this.#edgeKey = toBase64url(frame.edgeKey)
+        return
+      case 'size':
+        return this.#onSize(frame.size)
+      case 'groups':
+        return this.#onGroups(frame)
+    }
+  }
+
+  #onSize(size: number): void {
+    this.#size = size
+    this.#overlay?.setSize(size)
+
+    if (this.#groups !== undefined && needsOtherGroups(size, this.#groups.count)) {
+      this.#regroupLater()
     }
 
-    if (frame.kind === 'size') {
-      this.#size = frame.size
-      this.#overlay?.setSize(frame.size)
+    void this.#enterGroups({ haveChanged: false })
+  }
 
-      if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count)) {
-        this.#regroupLater()
-      }
-    } else if (frame.kind === 'groups') {
-      // A relay that has just restarted undercounts its subscribers, so we keep our current groups
-      // for now.
-      if (!this.#wantsGroups) {
-        return this.#regroupLater()
-      }
-
-      this.#wantsGroups = false
-      this.#groups = { ...frame, count: groupCount(this.#size) }
-    } else {
-      return
+  #onGroups(groups: Groups): void {
+    // A relay that has just restarted undercounts its subscribers, so we keep our current groups
+    // for now.
+    if (!this.#wantsGroups) {
+      return this.#regroupLater()
     }
 
-    void this.#enterGroups(frame.kind === 'groups')
+    this.#wantsGroups = false
+    this.#groups = { ...groups, count: groupCount(this.#size) }
+    void this.#enterGroups({ haveChanged: true })
   }
 
   /** `ownSession` distinguishes our own messages from those that we forward. */
@@ -120,23 +127,19 @@ export class Neighbours {
    * Joins the assigned groups, unless we are the only subscriber. This method runs again whenever
    * the relay reports a new size.
    */
-  async #enterGroups(haveChanged: boolean): Promise<void> {
+  async #enterGroups({ haveChanged }: { readonly haveChanged: boolean }): Promise<void> {
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
       this.#overlay = undefined
 
       for (const endpoint of this.#endpoints.values()) {
-        this.#use(endpoint, false)
+        this.#remove(endpoint)
       }
     }
 
     if (this.#overlay === undefined) {
-      if (
-        this.#isJoining ||
-        this.#groups === undefined ||
-        this.#size < 2 ||
-        this.#ports.closed.aborted
-      ) {
+      const isAlone = this.#size < 2
+      if (this.#isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
         return
       }
 
@@ -169,12 +172,15 @@ export class Neighbours {
   #join(): Promise<Overlay> {
     const { waypost, name, dispatch, dropped } = this.#ports
     this.#joinedKey = this.#edgeKey
-    return joinOverlay(waypost, name + (this.#edgeKey && `/${this.#edgeKey}`), {
-      neighbour: (endpoint, isNeighbour) => this.#use(endpoint, isNeighbour),
+
+    const overlayName = this.#edgeKey === '' ? name : `${name}/${this.#edgeKey}`
+    return joinOverlay(waypost, overlayName, {
+      neighbour: (endpoint, isNeighbour) =>
+        isNeighbour ? this.#add(endpoint) : this.#remove(endpoint),
       // Stop using an unresponsive neighbour, so that nothing queues up for it. If it recovers,
       // both sides catch up.
-      suspected: (endpoint) => this.#use(endpoint, false),
-      recovered: (endpoint) => this.#use(endpoint, true),
+      suspected: (endpoint) => this.#remove(endpoint),
+      recovered: (endpoint) => this.#add(endpoint),
       message: ({ connectionId: from }, bytes) => {
         const frames = decodeFrames(bytes)
         if (frames === undefined) {
@@ -187,18 +193,16 @@ export class Neighbours {
     })
   }
 
-  #use(endpoint: Endpoint, isUsed: boolean): void {
-    const neighbour = endpoint.connectionId
-    if (isUsed) {
-      this.#endpoints.set(neighbour, endpoint)
-    } else {
-      this.#endpoints.delete(neighbour)
-    }
-
+  #add(endpoint: Endpoint): void {
+    this.#endpoints.set(endpoint.connectionId, endpoint)
     this.#updateForwarding()
-    this.#ports.dispatch(
-      isUsed ? { kind: 'linked', neighbour, peer: endpoint.id } : { kind: 'unlinked', neighbour },
-    )
+    this.#ports.dispatch({ kind: 'linked', neighbour: endpoint.connectionId, peer: endpoint.id })
+  }
+
+  #remove(endpoint: Endpoint): void {
+    this.#endpoints.delete(endpoint.connectionId)
+    this.#updateForwarding()
+    this.#ports.dispatch({ kind: 'unlinked', neighbour: endpoint.connectionId })
   }
 
   #updateForwarding(): void {
@@ -215,13 +219,11 @@ export class Neighbours {
       return
     }
 
-    this.#regrouping ??= setTimeout(
-      () => {
-        this.#regrouping = undefined
-        this.#wantsGroups = true
-        this.#ports.requestGroups()
-      },
-      REGROUP_MS * (1 + Math.random()),
-    )
+    const regroup = () => {
+      this.#regroupTimer = undefined
+      this.#wantsGroups = true
+      this.#ports.requestGroups()
+    }
+    this.#regroupTimer ??= setTimeout(regroup, REGROUP_MS * (1 + Math.random()))
   }
 }

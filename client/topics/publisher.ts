@@ -13,7 +13,7 @@ import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE, rateFor } from '../../protoco
 import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.ts'
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
-import { type TopicCodec, tooLarge } from './codec.ts'
+import { messageTooLargeError, type TopicCodec } from './codec.ts'
 
 export interface PublisherPorts {
   readonly name: string
@@ -31,7 +31,7 @@ export interface PublisherPorts {
 /** The pause before an announcement that has failed is tried again. */
 const ANNOUNCE_RETRY_MS = 1_000
 
-interface Outgoing extends PromiseWithResolvers<void> {
+interface OutgoingMessage extends PromiseWithResolvers<void> {
   readonly plain: Uint8Array
   readonly flags: Omit<MessageFlags, 'isCompressed'>
   /** Aborted when the caller stops waiting. */
@@ -50,7 +50,7 @@ interface Outgoing extends PromiseWithResolvers<void> {
 
 export class Publisher {
   readonly #ports: PublisherPorts
-  readonly #confirmations = new Map<string, Outgoing>()
+  readonly #awaitingAnswer = new Map<string, OutgoingMessage>()
   readonly #pending = new Set<Promise<void>>()
   /**
    * The id of our last confirmed reliable message, followed by the ids of later reliable messages
@@ -82,7 +82,7 @@ export class Publisher {
 
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) {
-      throw tooLarge(plain.length)
+      throw messageTooLargeError(plain.length)
     }
 
     await this.#publish(plain, options)
@@ -106,7 +106,8 @@ export class Publisher {
         break
       } catch (error) {
         const code = error instanceof WaypostError ? error.code : undefined
-        if (code !== 'timeout' && code !== 'rate-limited') {
+        const isTemporary = code === 'timeout' || code === 'rate-limited'
+        if (!isTemporary) {
           if (!closed.aborted) {
             dropped(code ?? 'internal')
           }
@@ -123,14 +124,14 @@ export class Publisher {
   async #publish(plain: Uint8Array, options: TopicSendOptions): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
     const { closed, dispatch } = this.#ports
-    const outgoing: Outgoing = {
+    const outgoing: OutgoingMessage = {
       ...Promise.withResolvers<void>(),
       plain,
       flags: { priority, isReliable: reliable },
       needed: options.confirmations ?? 0,
     }
 
-    const late = () => timedOut(timeoutMs, outgoing)
+    const late = () => timeoutError(timeoutMs, outgoing)
     const sent = within('send', { timeoutMs, signal, closed, late }, (ended) => {
       outgoing.ended = ended
       this.#signInTurn(outgoing)
@@ -143,26 +144,28 @@ export class Publisher {
     await sent.finally(() => {
       this.#pending.delete(sent)
 
+      // A message that still awaits an answer has timed out or was aborted.
       const { id } = outgoing
-      if (id === undefined || !this.#confirmations.delete(id)) {
+      if (id === undefined || !this.#awaitingAnswer.delete(id)) {
         return
       }
 
       if (outgoing.count === undefined) {
-        this.#unchain(id)
+        this.#removeFromChain(id)
       }
 
       dispatch({ kind: 'cancel', id })
     })
   }
 
-  #signInTurn(outgoing: Outgoing): void {
+  #signInTurn(outgoing: OutgoingMessage): void {
     this.#signing.run(() => this.#signAndDispatch(outgoing)).catch(outgoing.reject)
   }
 
-  async #signAndDispatch(outgoing: Outgoing): Promise<void> {
+  async #signAndDispatch(outgoing: OutgoingMessage): Promise<void> {
     const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
     const { plain, flags, originalId } = outgoing
+
     const timeMs = await edgeTime()
     const previousId = this.#chain.at(-1)
     const signed = await codec.sign(
@@ -181,7 +184,7 @@ export class Publisher {
     const { id } = signed.message
     this.#charge(signed.message)
     outgoing.id = id
-    this.#confirmations.set(id, outgoing)
+    this.#awaitingAnswer.set(id, outgoing)
 
     if (flags.isReliable) {
       this.#chain.push(id)
@@ -196,9 +199,9 @@ export class Publisher {
 
   /** Sends a message again whose date the relay does not accept, as happens after a sleep. */
   dateAgain(id: string): void {
-    const outgoing = this.#confirmations.get(id)
-    this.#confirmations.delete(id)
-    this.#unchain(id)
+    const outgoing = this.#awaitingAnswer.get(id)
+    this.#awaitingAnswer.delete(id)
+    this.#removeFromChain(id)
 
     if (outgoing !== undefined) {
       outgoing.originalId ??= id
@@ -208,29 +211,30 @@ export class Publisher {
 
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
     const { id } = effect
-    const answer = this.#confirmations.get(id)
+    const outgoing = this.#awaitingAnswer.get(id)
 
     if (effect.kind === 'refused') {
-      this.#confirmations.delete(id)
-      this.#unchain(id)
-      return answer?.reject(refusalError(effect, this.#ports.name))
+      this.#awaitingAnswer.delete(id)
+      this.#removeFromChain(id)
+      return outgoing?.reject(refusalError(effect, this.#ports.name))
     }
 
     if (effect.kind === 'sent') {
+      // Messages before this one can no longer become the predecessor of the next.
       this.#chain.splice(0, Math.max(0, this.#chain.indexOf(id)))
     }
 
-    if (answer === undefined) {
+    if (outgoing === undefined) {
       return
     }
 
-    answer.count = effect.kind === 'sent' ? 0 : effect.count
+    outgoing.count = effect.kind === 'sent' ? 0 : effect.count
 
-    if (answer.count === answer.needed) {
-      this.#confirmations.delete(id)
-      answer.resolve()
+    if (outgoing.count === outgoing.needed) {
+      this.#awaitingAnswer.delete(id)
+      outgoing.resolve()
     } else if (effect.kind === 'sent') {
-      this.#ports.dispatch({ kind: 'collect', id, needed: answer.needed })
+      this.#ports.dispatch({ kind: 'collect', id, needed: outgoing.needed })
     }
   }
 
@@ -243,7 +247,7 @@ export class Publisher {
    * Stops naming a failed message as the predecessor of the next one, because subscribers would
    * otherwise wait for it.
    */
-  #unchain(id: string): void {
+  #removeFromChain(id: string): void {
     this.#chain = this.#chain.filter((other) => other !== id)
   }
 
@@ -253,9 +257,7 @@ export class Publisher {
       throw new WaypostError(
         'rate-limited',
         `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes per second to a topic`,
-        {
-          retryAfterMs: paid.retryAfterMs,
-        },
+        { retryAfterMs: paid.retryAfterMs },
       )
     }
 
@@ -278,7 +280,7 @@ function refusalError(
   })
 }
 
-function timedOut(timeoutMs: number, { needed, count }: Outgoing): WaypostError {
+function timeoutError(timeoutMs: number, { needed, count }: OutgoingMessage): WaypostError {
   if (count !== undefined) {
     return new WaypostError(
       'timeout',

@@ -1,6 +1,6 @@
 // What topics contribute to the client's reports: their links, and the spans of their messages.
 
-import { type TopicMessage, traceIdOf } from '../../protocol/topics/message.ts'
+import { readTraceId, type TopicMessage } from '../../protocol/topics/message.ts'
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
 import { extendCore, getLinks } from '../core/internals.ts'
 
@@ -8,7 +8,7 @@ interface Neighbours {
   readonly endpoints: readonly Endpoint[]
 }
 
-const openTopicsOf = oncePer((host: FeatureHost) => {
+const getOpenTopics = oncePer((host: FeatureHost) => {
   const topics = new Set<Neighbours>()
 
   const topicLinks = () =>
@@ -25,7 +25,7 @@ const openTopicsOf = oncePer((host: FeatureHost) => {
 })
 
 export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: AbortSignal): void {
-  const topics = openTopicsOf(host)
+  const topics = getOpenTopics(host)
   topics.add(neighbours)
   closed.addEventListener('abort', () => topics.delete(neighbours))
 }
@@ -40,7 +40,7 @@ export function traceMessage(
   const bytes = message.bytes.length
   const end = report.tracer?.start({
     type: 'topic message',
-    id: traceIdOf(message),
+    id: readTraceId(message),
     bytes,
     isSender,
   })

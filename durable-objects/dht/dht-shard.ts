@@ -6,7 +6,7 @@
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
-import { type ShardAddress, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
+import { parseShardName, type ShardAddress, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { SHARD_LIMITS, type ShardConfig } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
@@ -31,24 +31,24 @@ import { SqliteShardStore } from './sqlite-store.ts'
 const SHARD_SWEEP_PAGES = 100
 
 /** The RPC methods that a shard calls on its parent. */
-interface Relative {
+interface ParentShard {
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined>
   childSplit(prefixes: readonly string[]): Promise<void>
 }
 
 interface Settings extends MetricsEnv {
-  readonly SHARDS: { getByName(name: string): Relative }
+  readonly SHARDS: { getByName(name: string): ParentShard }
 }
 
-type Answer = (answers: readonly ShardAnswer[]) => void
-type ChildAnswer = (answer: ParentAnswer | undefined) => void
+type AnswerCallback = (answers: readonly ShardAnswer[]) => void
+type ChildCallback = (answer: ParentAnswer | undefined) => void
 
 export class DhtShard extends EdgeObject<Settings> {
   readonly #config: ShardConfig
   readonly #address: ShardAddress | undefined
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
-  #loaded: ShardMachine<Answer, ChildAnswer> | undefined
+  #loadedMachine: ShardMachine<AnswerCallback, ChildCallback> | undefined
   readonly #admissions: Admissions
   readonly #reporter: MetricsReporter
   #monitor: ShardMonitor | undefined
@@ -63,7 +63,7 @@ export class DhtShard extends EdgeObject<Settings> {
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     this.#config = fixedLimits(SHARD_LIMITS, env)
-    this.#address = shardAddressOf(ctx.id.name)
+    this.#address = parseShardName(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
     this.#alarm = new Alarm(ctx, this.#store.exists)
 
@@ -79,9 +79,10 @@ export class DhtShard extends EdgeObject<Settings> {
   execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
     this.#requests += requests.length
     this.#quotaError = undefined
+
     return new Promise((resolve, reject) => {
       const answered = (answers: readonly ShardAnswer[]) => {
-        this.#answered(requests, answers)
+        this.#recordAnswers(requests, answers)
         if (this.#quotaError === undefined) {
           resolve(answers)
         } else {
@@ -113,7 +114,9 @@ export class DhtShard extends EdgeObject<Settings> {
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#receive({ kind: 'wake' })
 
-      if ((this.#machine.wakeAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
+      const { wakeAtMs } = this.#machine
+      const isMoreDue = wakeAtMs !== undefined && wakeAtMs <= Date.now()
+      if (!isMoreDue) {
         break
       }
 
@@ -131,24 +134,29 @@ export class DhtShard extends EdgeObject<Settings> {
     return this.#address === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
   }
 
-  get #machine(): ShardMachine<Answer, ChildAnswer> {
+  get #machine(): ShardMachine<AnswerCallback, ChildCallback> {
     if (this.#address === undefined) {
       throw new TypeError('the name of this object is not a shard name')
     }
 
-    if (this.#loaded === undefined) {
-      this.#loaded = new ShardMachine(this.#address.prefix, this.#store, this.#config, Math.random)
-      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loaded, Date.now())
+    if (this.#loadedMachine === undefined) {
+      this.#loadedMachine = new ShardMachine(
+        this.#address.prefix,
+        this.#store,
+        this.#config,
+        Math.random,
+      )
+      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loadedMachine, Date.now())
     }
 
-    return this.#loaded
+    return this.#loadedMachine
   }
 
   /**
    * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep
    * has no payer, because its report was paid for when the records were stored.
    */
-  #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
+  #receive(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
     const machine = this.#machine
     for (const effect of machine.receive(input, Date.now())) {
       this.#perform(effect)
@@ -161,17 +169,22 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  #answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
+  #recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
     this.#monitor?.answered(requests, answers)
-    for (const [at, answer] of answers.entries()) {
-      const writer = answer.kind === 'refused' ? writerOf(requests[at]) : undefined
-      if (writer !== undefined && answer.kind === 'refused') {
+
+    for (const [index, answer] of answers.entries()) {
+      if (answer.kind !== 'refused') {
+        continue
+      }
+
+      const writer = findWriter(requests[index])
+      if (writer !== undefined) {
         this.#admissions.dropped(writer, answer.reason)
       }
     }
   }
 
-  #perform(effect: ShardEffect<Answer, ChildAnswer>): void {
+  #perform(effect: ShardEffect<AnswerCallback, ChildCallback>): void {
     switch (effect.kind) {
       case 'answer':
         return effect.to(effect.answers)
@@ -203,16 +216,16 @@ export class DhtShard extends EdgeObject<Settings> {
     parent: string,
     lookups: readonly ShardLookup[],
   ): Promise<void> {
-    const answer = await retryOnce(async () => await this.#relative(parent).lookUp(lookups)).catch(
-      () => undefined,
-    )
+    const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
+    const answer = await retryOnce(lookUp).catch(() => undefined)
+
     this.#receive({ kind: 'parentAnswered', token, answer })
   }
 
   async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
     let ok = true
     try {
-      await this.#relative(parent).childSplit(prefixes)
+      await this.#getShard(parent).childSplit(prefixes)
     } catch {
       ok = false
     }
@@ -220,7 +233,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#receive({ kind: 'splitReported', prefixes, ok })
   }
 
-  #relative(prefix: string): Relative {
+  #getShard(prefix: string): ParentShard {
     const { network = '', region = '' } = this.#address ?? {}
     return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
   }
@@ -230,7 +243,7 @@ export class DhtShard extends EdgeObject<Settings> {
  * Returns the authenticated peer that sent a write. The record's signer may be a different peer,
  * who must not be blamed for a refused write.
  */
-function writerOf(request: ShardRequest | undefined): Uint8Array | undefined {
+function findWriter(request: ShardRequest | undefined): Uint8Array | undefined {
   if (request?.kind === 'put') {
     return request.owner
   }

@@ -61,10 +61,8 @@ export class SqliteShardStore implements ShardStore {
     of: LookupKind,
     nowMs: number,
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
-    return this.#tables
-      .read()
-      ?.lookups[of].all({ key })
-      .find(({ expiresAtMs }) => expiresAtMs > nowMs)
+    const rows = this.#tables.read()?.lookups[of].all({ key })
+    return rows?.find(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
   putRecord(row: RecordRow): void {
@@ -173,6 +171,7 @@ export class SqliteShardStore implements ShardStore {
     const nextTable: SweepCursor | undefined = isRecords
       ? { table: 'providers', after: undefined }
       : undefined
+
     const statements = this.#tables.read()?.sweep[table]
     if (statements === undefined) {
       return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
@@ -184,6 +183,8 @@ export class SqliteShardStore implements ShardStore {
     const from = isRecords
       ? { first: slot ? SLOTS.indexOf(slot) : -1, second: key }
       : { first: key, second: peer }
+
+    // `last` is the last row of this page. Without one, the page extends to the end of the table.
     const last: { first: unknown; second: unknown } | undefined = statements.last.get({
       ...from,
       skipped: rows - 1,
@@ -201,17 +202,14 @@ export class SqliteShardStore implements ShardStore {
       statements.remove.run(range)
     }
 
-    const cursor = (
-      isRecords
-        ? { slot: SLOTS[last?.first as number], key: last?.second, peer: NO_BYTES }
-        : { slot: 'value', key: last?.first, peer: last?.second }
-    ) as SweepCursor['after']
-
-    return {
-      gone,
-      left: left?.count ?? 0,
-      earliestEndMs: left?.endMs ?? NEVER,
-      next: last ? { table, after: cursor } : nextTable,
+    const page = { gone, left: left?.count ?? 0, earliestEndMs: left?.endMs ?? NEVER }
+    if (last === undefined) {
+      return { ...page, next: nextTable }
     }
+
+    const lastRow = isRecords
+      ? { slot: SLOTS[last.first as number], key: last.second, peer: NO_BYTES }
+      : { slot: 'value', key: last.first, peer: last.second }
+    return { ...page, next: { table, after: lastRow as SweepCursor['after'] } }
   }
 }

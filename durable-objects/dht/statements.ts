@@ -60,7 +60,9 @@ function recordStatements(db: Database) {
   // The slot numbers are written into the SQL as constants. The caller filters out expired rows,
   // because SQLite would re-plan the statement for every bound timestamp.
   const lookup = (of: LookupKind) => {
-    const slots = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
+    const slotNumbers = SLOTS_OF[of].map((name) => SLOTS.indexOf(name))
+    const slots = sql.raw(slotNumbers.join(', '))
+
     return db
       .select({ bytes: records.bytes, expiresAtMs })
       .from(records)
@@ -113,6 +115,13 @@ function providerStatements(db: Database) {
   }
 }
 
+/** The columns that say how much of whose quota a deleted row frees. */
+interface QuotaColumns {
+  readonly payload: SQLiteColumn
+  readonly owner: SQLiteColumn
+  readonly head?: SQLiteColumn
+}
+
 /**
  * Prepares the statements that sweep one page of a table. They find the page's last row, count the
  * rows that stay, and list and delete the expired rows.
@@ -121,10 +130,7 @@ function sweepStatements(
   db: Database,
   table: typeof records | typeof providers,
   [first, second]: readonly [SQLiteColumn, SQLiteColumn],
-  {
-    payload,
-    ...owners
-  }: { readonly payload: SQLiteColumn; readonly owner: SQLiteColumn; readonly head?: SQLiteColumn },
+  { payload, ...owners }: QuotaColumns,
 ) {
   const isAfter = sql`(${first}, ${second}) > (${placeholder('first')}, ${placeholder('second')})`
   const isUpTo = sql`(${first}, ${second}) <= (${placeholder('lastFirst')}, ${placeholder('lastSecond')})`

@@ -7,7 +7,6 @@ import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -33,19 +32,18 @@ import {
   RELAY_CALL_TIMEOUT_MS,
   TOPIC_LIMITS,
 } from '../../protocol/topics/relay/limits.ts'
-import {
-  type NewSubscriber,
-  Relay,
-  type RelayCall,
-  type RelayEffect,
-  type RelayInput,
-  type Subscriber,
-} from '../../protocol/topics/relay/machine.ts'
-import { hasDrifted, type StoredTree, type Tally } from '../../protocol/topics/relay/tree.ts'
-import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
+import { Relay } from '../../protocol/topics/relay/machine.ts'
+import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
+import type {
+  NewSubscriber,
+  RelayCall,
+  RelayEffect,
+  RelayInput,
+  Subscriber,
+} from '../../protocol/topics/relay/types.ts'
 import { Alarm } from '../core/alarm.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
-import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
 import {
@@ -56,6 +54,7 @@ import {
   type Upgrade,
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
+import { TopicReporter } from './topic-reporter.ts'
 
 /**
  * A subscriber is considered gone after three missed pings, and is removed at the object's next
@@ -65,81 +64,6 @@ const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
 /** A busy object looks for such subscribers at most this often. */
 const SWEEP_INTERVAL_MS = 5_000
 
-/**
- * Minimum length of the window for measuring the message rate. It equals the time for which an idle
- * object stays in memory.
- */
-const WINDOW_MIN_MS = 10_000
-
-/**
- * Reports a topic to the metrics service. Only the root object reports, and only while it is awake
- * to handle another event.
- */
-class TopicReporter {
-  readonly #reporter: MetricsReporter
-  readonly #topic: TopicAddress
-  #last: TopicSummary | undefined
-  /** The start of the current measurement window. */
-  #window = { atMs: Date.now(), messages: 0 }
-
-  constructor(env: MetricsEnv, topic: TopicAddress) {
-    this.#topic = topic
-    const source = {
-      kind: 'topic',
-      network: topic.network,
-      name: `${topic.tag}/${topic.name}`,
-    } as const
-
-    this.#reporter = new MetricsReporter(env, source, () => {
-      const size = this.#last?.size
-      return {
-        gauges: size ? { size } : undefined,
-        detail: this.#last,
-        lifetimeMs: TOPIC_LISTED_MS,
-      }
-    })
-  }
-
-  /**
-   * Sends a report after the object wakes, and then once per reporting interval. A report is also
-   * sent when the number of relay objects changes, or when the number of subscribers changes by
-   * over 10%.
-   */
-  observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
-    const { size, objects, regions } = tree
-    const { everyMs } = this.#reporter
-    const last = this.#last
-    if (
-      last?.objects === objects &&
-      !hasDrifted(size, last.size) &&
-      nowMs - last.reportedAtMs < everyMs
-    ) {
-      return
-    }
-
-    const [passedMs, windowMinMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
-    const messagesPerSecond =
-      ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
-
-    if (passedMs >= windowMinMs) {
-      this.#window = { atMs: nowMs, messages }
-    }
-
-    const { name, tag } = this.#topic
-    this.#last = {
-      name,
-      hasPassword: tag !== '',
-      size,
-      messagesPerSecond,
-      objects,
-      regions,
-      reportedAtMs: nowMs,
-    }
-
-    this.#reporter.changed(payer)
-  }
-}
-
 interface Settings extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
@@ -148,7 +72,7 @@ interface RelayStub {
   relay(call: RelayCall): Promise<Tally>
 }
 
-type Verify = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
+type VerifyEffect = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
 
 const TREE_KEY = 'tree'
 
@@ -175,7 +99,7 @@ export class TopicRelay extends SocketObject<Settings> {
       locationHint && { locationHint },
     ) as unknown as RelayStub
   })
-  readonly #calls = new Set<Promise<unknown>>()
+  readonly #pendingCalls = new Set<Promise<unknown>>()
   readonly #loadKeys = lazy(async () => {
     const secret = secretBytes('PASS_SECRET', await passSecret(this.env))
     return relayKeys(subtle, suite.hash, secret, this.#topic)
@@ -221,9 +145,9 @@ export class TopicRelay extends SocketObject<Settings> {
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const { headers, caller, lease, socket } = upgrade
     const keys = await this.#loadKeys()
-    const joining = JSON.parse(
-      decodeURIComponent(headers.get(RELAY_HEADER.subscriber) ?? ''),
-    ) as NewSubscriber
+    const header = headers.get(RELAY_HEADER.subscriber) ?? ''
+    const joining = JSON.parse(decodeURIComponent(header)) as NewSubscriber
+
     const nowMs = Date.now()
     this.#sweep()
 
@@ -246,12 +170,11 @@ export class TopicRelay extends SocketObject<Settings> {
     const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
 
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
-    this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${connectionId}` })
+    const { node } = this.#machine.tree
+    this.sockets.add(upgrade, subscriber, { leaseId: `${node}:${connectionId}` })
+
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
-    sendTo(
-      socket,
-      encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]),
-    )
+    sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
     this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
 
     return undefined
@@ -262,13 +185,14 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets.closeExpired()
     this.#sweep()
 
-    const earlier = new Set(this.#calls)
+    const earlier = new Set(this.#pendingCalls)
     this.#dispatch({ kind: 'call', call })
 
     // An object without subscribers cannot detect its own crash. It therefore responds only after
     // forwarding the messages, so that a crash makes the caller's call fail.
     if (this.#machine.subscribers.size === 0) {
-      await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
+      const newCalls = [...this.#pendingCalls].filter((pending) => !earlier.has(pending))
+      await Promise.all(newCalls)
     }
 
     return this.#machine.replyTo(call, Date.now())
@@ -301,7 +225,7 @@ export class TopicRelay extends SocketObject<Settings> {
       this.sockets.noteActive(socket)
     }
 
-    await this.#frames.run(() => this.#handle(socket, frames))
+    await this.#frames.run(() => this.#handleFrames(socket, frames))
   }
 
   override alarm(): void {
@@ -310,7 +234,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#dispatch({ kind: 'wake' })
   }
 
-  async #handle(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
+  async #handleFrames(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
     for (const frame of frames) {
       if (!this.#machine.subscribers.has(socket)) {
         return
@@ -326,21 +250,21 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   async #verify(
-    { socket, publisherKey, message }: Verify,
+    { socket, publisherKey, message }: VerifyEffect,
     lease: Lease | undefined,
   ): Promise<void> {
-    const signatures = this.#signatures
-    const isGenuine = await (message === undefined
-      ? signatures.isPublisherKey(publisherKey)
-      : signatures.isMessageOf(publisherKey, message))
+    const isGenuine =
+      message === undefined
+        ? await this.#signatures.isPublisherKey(publisherKey)
+        : await this.#signatures.isMessageOf(publisherKey, message)
     if (!isGenuine) {
       return this.sockets.close(socket, 'malformed')
     }
 
-    const allowed =
-      message === undefined && lease !== undefined
-        ? await this.#endorsed(socket, publisherKey, lease)
-        : publisherKey
+    const needsEndorsement = message === undefined && lease !== undefined
+    const allowed = needsEndorsement
+      ? await this.#endorse(socket, publisherKey, lease)
+      : publisherKey
     if (allowed !== undefined) {
       this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
     }
@@ -350,16 +274,15 @@ export class TopicRelay extends SocketObject<Settings> {
    * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if
    * that key is already endorsed.
    */
-  async #endorsed(
+  async #endorse(
     socket: WebSocket,
     publisherKey: PublisherKey,
     lease: Lease,
   ): Promise<PublisherKey | undefined> {
-    const { edgeKey } = await this.#keysFor(socket)
+    const { edgeKey } = await this.#loadKeysOrClose(socket)
     if (publisherKey.peer !== lease.peer) {
-      return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey))
-        ? publisherKey
-        : undefined
+      const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)
+      return isEndorsed ? publisherKey : undefined
     }
 
     // Refuse keys whose expiry is too far in the future, because they would let the user publish
@@ -372,7 +295,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /** If the secret cannot be fetched, closes the socket, so that its client tries again. */
-  async #keysFor(socket: WebSocket) {
+  async #loadKeysOrClose(socket: WebSocket) {
     try {
       return await this.#loadKeys()
     } catch (error) {
@@ -385,9 +308,9 @@ export class TopicRelay extends SocketObject<Settings> {
    * Runs the machine and performs its effects, except for a `verify` effect, which is returned to
    * the caller.
    */
-  #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
+  #dispatch(input: RelayInput<WebSocket>): VerifyEffect | undefined {
     const nowMs = Date.now()
-    let verify: Verify | undefined
+    let verify: VerifyEffect | undefined
 
     for (const effect of this.#machine.receive(input, nowMs)) {
       if (effect.kind === 'verify') {
@@ -419,17 +342,21 @@ export class TopicRelay extends SocketObject<Settings> {
 
     if (this.#timer !== undefined) {
       clearTimeout(this.#timer.id)
+      this.#timer = undefined
+    }
+
+    if (atMs === undefined) {
+      return
     }
 
     const wake = () => {
       this.#timer = undefined
       this.#dispatch({ kind: 'wake' })
     }
-    this.#timer =
-      atMs === undefined ? undefined : { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
+    this.#timer = { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
   }
 
-  #perform(effect: Exclude<RelayEffect<WebSocket>, Verify>): void {
+  #perform(effect: Exclude<RelayEffect<WebSocket>, VerifyEffect>): void {
     switch (effect.kind) {
       case 'write': {
         if (effect.sockets.length === 0) {
@@ -445,16 +372,16 @@ export class TopicRelay extends SocketObject<Settings> {
       }
 
       case 'sendGroups':
-        this.#keysFor(effect.socket)
+        this.#loadKeysOrClose(effect.socket)
           .then((keys) => keys.groupsOf(effect.peer, effect.count))
           .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
         return
 
       case 'call': {
         const call: Promise<unknown> = this.#call(effect.to, effect.call).finally(() =>
-          this.#calls.delete(call),
+          this.#pendingCalls.delete(call),
         )
-        this.#calls.add(call)
+        this.#pendingCalls.add(call)
         return
       }
 

@@ -77,17 +77,19 @@ export class LoadBalancer {
     candidates: readonly Candidate[],
     nowMs: number,
   ): Attempt | undefined {
-    this.#records = new Map(candidates.map(({ id }) => [id, this.#recordOf(id)]))
+    this.#records = new Map(candidates.map(({ id }) => [id, this.#getRecord(id)]))
 
     const targets = candidates
       .filter(({ id }) => !request.tried.has(id))
-      .map((candidate) => this.#targetOf(candidate, nowMs))
+      .map((candidate) => this.#toTarget(candidate, nowMs))
     if (targets.length === 0) {
       return undefined
     }
 
-    const { id: peer } = targets[this.#choose(targets, request)] as Target
-    const record = this.#recordOf(peer)
+    const chosenIndex = this.#choose(targets, request)
+    const { id: peer } = targets[chosenIndex] as Target
+
+    const record = this.#getRecord(peer)
     const verdict = record.breaker.tryCall(nowMs)
     record.inFlight++
     request.tried.add(peer)
@@ -111,20 +113,20 @@ export class LoadBalancer {
     }
   }
 
-  #targetOf({ id, region, isConnected }: Candidate, nowMs: number): Target {
-    const { breaker, inFlight, latencyMs } = this.#recordOf(id)
+  #toTarget({ id, region, isConnected }: Candidate, nowMs: number): Target {
+    const { breaker, inFlight, latencyMs } = this.#getRecord(id)
     const isHealthy = isConnected && breaker.wouldPass(nowMs)
     return { id, region, latencyMs, inFlight, isHealthy, weight: 1 }
   }
 
-  #recordOf(id: string): PeerRecord {
-    return (
-      this.#records.get(id) ?? {
-        breaker: new CircuitBreaker(BREAKER_CALLS_MIN, this.#random, BREAKER_PATIENCE),
-        inFlight: 0,
-        latencyMs: undefined,
-      }
-    )
+  #getRecord(id: string): PeerRecord {
+    const known = this.#records.get(id)
+    if (known !== undefined) {
+      return known
+    }
+
+    const breaker = new CircuitBreaker(BREAKER_CALLS_MIN, this.#random, BREAKER_PATIENCE)
+    return { breaker, inFlight: 0, latencyMs: undefined }
   }
 }
 

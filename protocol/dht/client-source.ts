@@ -7,10 +7,9 @@ import { REGIONS, type Region } from '../core/edge/regions.ts'
 const TAG_BYTES = 12
 
 export function encodeSource(addressHash: Uint8Array, region: Region | ''): Uint8Array {
-  return Uint8Array.of(
-    ...addressHash.subarray(0, TAG_BYTES),
-    region === '' ? 0 : REGIONS.indexOf(region) + 1,
-  )
+  // Regions are numbered from 1, and 0 means that the region is unknown.
+  const regionNumber = region === '' ? 0 : REGIONS.indexOf(region) + 1
+  return Uint8Array.of(...addressHash.subarray(0, TAG_BYTES), regionNumber)
 }
 
 /** Returns true if a row's owner is a source rather than a 32-byte PeerId. */
@@ -20,5 +19,6 @@ export function isSource(owner: Uint8Array): boolean {
 
 /** Returns '' if the edge did not know the region. */
 export function regionOfSource(source: Uint8Array): Region | '' {
-  return REGIONS[(source[TAG_BYTES] ?? 0) - 1] ?? ''
+  const regionNumber = source[TAG_BYTES] ?? 0
+  return REGIONS[regionNumber - 1] ?? ''
 }

@@ -3,7 +3,7 @@
 // expire.
 
 import type { Cost } from '../core/edge/budget/machine.ts'
-import { rootOf } from './key-space.ts'
+import { rootPrefix } from './key-space.ts'
 import { DHT_TTL_SECONDS_MAX } from './limits.ts'
 import type { ShardRequest } from './types.ts'
 
@@ -30,7 +30,8 @@ const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
  * charged to the budget.
  */
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
-  let [rows, bytes] = [0, 0]
+  let rows = 0
+  let bytes = 0
   const add = (record: Uint8Array, extraRows: number) => {
     rows += ROWS_PER_RECORD + extraRows
     bytes += ROW_BYTES + record.length
@@ -39,19 +40,16 @@ export function costOfRequests(requests: readonly ShardRequest[], copies: number
   for (const request of requests) {
     if (request.kind === 'put') {
       add(request.record.bytes, ROWS_PER_SHARD)
-    }
+    } else if (request.kind === 'provide') {
+      for (const { path } of request.keys) {
+        add(path, 0)
+      }
 
-    if (request.kind !== 'provide') {
-      continue
-    }
-
-    for (const { path } of request.keys) {
-      add(path, 0)
-    }
-
-    // Each shard stores its own copy of the signed head.
-    for (const _ of new Set(request.keys.map(({ key }) => rootOf(key)))) {
-      add(request.head.bytes, ROWS_PER_SHARD)
+      // Each shard stores its own copy of the signed head.
+      const shards = new Set(request.keys.map(({ key }) => rootPrefix(key)))
+      for (const _shard of shards) {
+        add(request.head.bytes, ROWS_PER_SHARD)
+      }
     }
   }
 

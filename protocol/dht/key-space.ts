@@ -32,21 +32,23 @@ export interface ShardAddress {
  * networks never share a name.
  */
 export function shardObjectName(network: string, prefix: string, region: Region | '' = ''): string {
-  return `${network}/dht/${region === '' ? '' : `${region}/`}${prefix}`
+  return region === '' ? `${network}/dht/${prefix}` : `${network}/dht/${region}/${prefix}`
 }
 
 /**
  * Parses the name of a shard object. Returns undefined for any other name, such as the name of the
  * health check's object.
  */
-export function shardAddressOf(name: string | null | undefined): ShardAddress | undefined {
-  const [network = '', dht = '', ...more] = (name ?? '').split('/')
-  const [prefix = '', region = '', ...rest] = more.toReversed()
-  if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0) {
+export function parseShardName(name: string | null | undefined): ShardAddress | undefined {
+  const [network = '', feature = '', ...path] = (name ?? '').split('/')
+  if (!isNetworkName(network) || feature !== 'dht') {
     return undefined
   }
 
-  if (more.length === 2 ? !isRegion(region) : region !== '') {
+  // The rest is either `prefix` or `region/prefix`.
+  const [prefix = '', region = ''] = path.toReversed()
+  const isValidPath = path.length === 1 || (path.length === 2 && isRegion(region))
+  if (!isValidPath || !isPrefix(prefix)) {
     return undefined
   }
 
@@ -61,36 +63,36 @@ export function isRoot(prefix: string): boolean {
   return prefix.length === SHARD_ROOT_BITS
 }
 
-export function parentOf(prefix: string): string | undefined {
+export function parentPrefix(prefix: string): string | undefined {
   return isRoot(prefix) ? undefined : prefix.slice(0, -1)
 }
 
 /** The sixteen root shards of every network. */
-export const ROOTS: readonly string[] = Array.from({ length: 2 ** SHARD_ROOT_BITS }, (_, at) =>
-  at.toString(2).padStart(SHARD_ROOT_BITS, '0'),
+export const ROOTS: readonly string[] = Array.from({ length: 2 ** SHARD_ROOT_BITS }, (_, index) =>
+  index.toString(2).padStart(SHARD_ROOT_BITS, '0'),
 )
 
-export function bitOf(key: Key, at: number): 0 | 1 {
-  return (((key[at >>> 3] ?? 0) >>> (7 - (at & 7))) & 1) as 0 | 1
+export function bitAt(key: Key, index: number): 0 | 1 {
+  return (((key[index >>> 3] ?? 0) >>> (7 - (index & 7))) & 1) as 0 | 1
 }
 
 /** Returns the first `bits` bits of a key as a string of zeros and ones. */
-export function bitsOf(key: Key, bits: number): string {
+export function leadingBits(key: Key, bits: number): string {
   let text = ''
-  for (let at = 0; at < bits; at++) {
-    text += bitOf(key, at)
+  for (let index = 0; index < bits; index++) {
+    text += bitAt(key, index)
   }
 
   return text
 }
 
-export function rootOf(key: Key): string {
-  return bitsOf(key, SHARD_ROOT_BITS)
+export function rootPrefix(key: Key): string {
+  return leadingBits(key, SHARD_ROOT_BITS)
 }
 
 export function hasPrefix(prefix: string, key: Key): boolean {
-  for (let at = 0; at < prefix.length; at++) {
-    if (bitOf(key, at) !== Number(prefix[at])) {
+  for (let index = 0; index < prefix.length; index++) {
+    if (bitAt(key, index) !== Number(prefix[index])) {
       return false
     }
   }
@@ -98,11 +100,13 @@ export function hasPrefix(prefix: string, key: Key): boolean {
   return true
 }
 
+/** Returns the number of leading bits that two keys have in common. */
 export function sharedBits(a: Key, b: Key): number {
-  for (let at = 0; at < KEY_BYTES; at++) {
-    const differing = (a[at] ?? 0) ^ (b[at] ?? 0)
+  for (let index = 0; index < KEY_BYTES; index++) {
+    const differing = (a[index] ?? 0) ^ (b[index] ?? 0)
     if (differing !== 0) {
-      return at * 8 + Math.clz32(differing) - 24
+      // `clz32` counts the zeros of a 32-bit number, 24 of which lie above the byte.
+      return index * 8 + Math.clz32(differing) - 24
     }
   }
 
@@ -113,27 +117,27 @@ export function sharedBits(a: Key, b: Key): number {
  * Returns a key that begins with the first `bits` bits of `first`. The remaining bits are all 0,
  * all 1, or copied from the key `rest`.
  */
-export function keyBelow(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
+export function keyWithPrefix(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
   const key =
     typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
-  const whole = bits >>> 3
-  key.set(first.subarray(0, whole))
+  const wholeBytes = bits >>> 3
+  key.set(first.subarray(0, wholeBytes))
 
-  const left = bits & 7
-  if (left > 0) {
-    const mask = 0xff << (8 - left)
-    key[whole] = ((first[whole] ?? 0) & mask) | ((key[whole] ?? 0) & ~mask)
+  const extraBits = bits & 7
+  if (extraBits > 0) {
+    const mask = 0xff << (8 - extraBits)
+    key[wholeBytes] = ((first[wholeBytes] ?? 0) & mask) | ((key[wholeBytes] ?? 0) & ~mask)
   }
 
   return key
 }
 
 /** Returns the lowest key that has the given prefix. */
-export function firstBelow(prefix: string): Uint8Array {
+export function lowestKey(prefix: string): Uint8Array {
   const key = new Uint8Array(KEY_BYTES)
-  for (let at = 0; at < prefix.length; at++) {
-    if (prefix[at] === '1') {
-      key[at >>> 3] = (key[at >>> 3] ?? 0) | (0x80 >>> (at & 7))
+  for (let index = 0; index < prefix.length; index++) {
+    if (prefix[index] === '1') {
+      key[index >>> 3] = (key[index >>> 3] ?? 0) | (0x80 >>> (index & 7))
     }
   }
 
@@ -142,9 +146,9 @@ export function firstBelow(prefix: string): Uint8Array {
 
 /** Returns a negative number if `a` is nearer to the target than `b`. */
 export function compareDistance(a: Key, b: Key, target: Key): number {
-  for (let at = 0; at < KEY_BYTES; at++) {
-    const aim = target[at] ?? 0
-    const difference = ((a[at] ?? 0) ^ aim) - ((b[at] ?? 0) ^ aim)
+  for (let index = 0; index < KEY_BYTES; index++) {
+    const targetByte = target[index] ?? 0
+    const difference = ((a[index] ?? 0) ^ targetByte) - ((b[index] ?? 0) ^ targetByte)
     if (difference !== 0) {
       return difference
     }
@@ -155,8 +159,8 @@ export function compareDistance(a: Key, b: Key, target: Key): number {
 
 /** Compares byte strings lexicographically. Returns a negative number if `a` sorts before `b`. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
-  for (let at = 0; at < a.length && at < b.length; at++) {
-    const difference = (a[at] as number) - (b[at] as number)
+  for (let index = 0; index < a.length && index < b.length; index++) {
+    const difference = (a[index] as number) - (b[index] as number)
     if (difference !== 0) {
       return difference
     }
@@ -170,25 +174,26 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
  * sort in the same order as the bytes.
  */
 export function keyText(bytes: Uint8Array): string {
-  let [text, at] = ['', 0]
+  let text = ''
+  let index = 0
 
   // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one
   // call would be seven times slower.
-  for (; at + 8 <= bytes.length; at += 8) {
+  for (; index + 8 <= bytes.length; index += 8) {
     text += String.fromCharCode(
-      bytes[at] as number,
-      bytes[at + 1] as number,
-      bytes[at + 2] as number,
-      bytes[at + 3] as number,
-      bytes[at + 4] as number,
-      bytes[at + 5] as number,
-      bytes[at + 6] as number,
-      bytes[at + 7] as number,
+      bytes[index] as number,
+      bytes[index + 1] as number,
+      bytes[index + 2] as number,
+      bytes[index + 3] as number,
+      bytes[index + 4] as number,
+      bytes[index + 5] as number,
+      bytes[index + 6] as number,
+      bytes[index + 7] as number,
     )
   }
 
-  for (; at < bytes.length; at++) {
-    text += String.fromCharCode(bytes[at] as number)
+  for (; index < bytes.length; index++) {
+    text += String.fromCharCode(bytes[index] as number)
   }
 
   return text

@@ -12,7 +12,7 @@ export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
  * Returns the cache key of a request. The key includes the record type (`of`), because a value and
  * a name may have the same DHT key.
  */
-export function cacheKeyOf(
+export function toCacheKey(
   network: string,
   { key, of }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
 ): string {
@@ -20,13 +20,13 @@ export function cacheKeyOf(
 }
 
 /** Returns all cache keys of a DHT key. */
-export function cacheKeysOf(network: string, key: Key): readonly string[] {
-  return RECORD_TYPES.map((of) => cacheKeyOf(network, { key, of }))
+export function allCacheKeys(network: string, key: Key): readonly string[] {
+  return RECORD_TYPES.map((of) => toCacheKey(network, { key, of }))
 }
 
 const RECORD_TYPES = [undefined, 'signed', 'value'] as const
 
-interface Entry {
+interface CacheEntry {
   readonly record: CacheableRecord
   readonly freshUntilMs: number
 }
@@ -35,9 +35,9 @@ export class RecordCache {
   readonly #bytesMax: number
   readonly #freshMs: number
   /** Ordered from least to most recently used. */
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, CacheEntry>()
   #bytes = 0
-  #last: Entry | undefined
+  #mostRecent: CacheEntry | undefined
 
   /** `freshMs` is how long signed records stay in the cache. */
   constructor(bytesMax: number, freshMs: number) {
@@ -45,7 +45,7 @@ export class RecordCache {
     this.#freshMs = freshMs
   }
 
-  /** Looks up a record by the cache key that `cacheKeyOf()` returned. */
+  /** Looks up a record by the cache key that `toCacheKey()` returned. */
   get(name: string, nowMs: number): CacheableRecord | undefined {
     const entry = this.#entries.get(name)
     if (entry === undefined) {
@@ -53,61 +53,63 @@ export class RecordCache {
     }
 
     if (nowMs >= entry.freshUntilMs) {
-      this.#drop(name)
+      this.#delete(name)
       return undefined
     }
 
     // Move the entry to the end of the LRU order, unless it is already there. Moving a popular
     // record on every hit would double the cost of a lookup.
-    if (this.#last !== entry) {
+    if (this.#mostRecent !== entry) {
       this.#entries.delete(name)
       this.#entries.set(name, entry)
-      this.#last = entry
+      this.#mostRecent = entry
     }
 
     return entry.record
   }
 
   keep(name: string, record: CacheableRecord, nowMs: number): void {
-    this.#drop(name)
+    this.#delete(name)
+
     const isValue = record.bytes[0] === VALUE_TAG
     const freshUntilMs = isValue
       ? record.expiresAtMs
       : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
-    this.#last = { record, freshUntilMs }
-    this.#entries.set(name, this.#last)
-    this.#bytes += sizeOf(name, this.#last)
+
+    this.#mostRecent = { record, freshUntilMs }
+    this.#entries.set(name, this.#mostRecent)
+    this.#bytes += entryBytes(name, this.#mostRecent)
 
     for (const oldest of this.#entries.keys()) {
       if (this.#bytes <= this.#bytesMax) {
         return
       }
 
-      this.#drop(oldest)
+      this.#delete(oldest)
     }
   }
 
   /** Removes all cached records for a key. Call this when a newer record may have been stored. */
   forget(network: string, key: Key): void {
-    for (const name of cacheKeysOf(network, key)) {
-      this.#drop(name)
+    for (const name of allCacheKeys(network, key)) {
+      this.#delete(name)
     }
   }
 
-  #drop(name: string): void {
+  #delete(name: string): void {
     const entry = this.#entries.get(name)
     if (entry === undefined) {
       return
     }
 
     this.#entries.delete(name)
-    this.#bytes -= sizeOf(name, entry)
+    this.#bytes -= entryBytes(name, entry)
   }
 }
 
 /** Approximate memory overhead of an entry, not counting its name and record. */
 const ENTRY_BYTES = 128
 
-function sizeOf(name: string, { record }: Entry): number {
+function entryBytes(name: string, { record }: CacheEntry): number {
   return ENTRY_BYTES + name.length + record.bytes.length
 }

@@ -4,58 +4,10 @@
 // cannot conflict, because every region uses the same rule to choose between two versions of a
 // record.
 
-import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
-import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 import { type ShardCall, ShardQuery } from './shard-query.ts'
-import type { ShardSite, ShardTreeCache } from './shard-tree.ts'
+import type { ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 import { hasResult, isWrite } from './types.ts'
-
-// ---- the regions of a deployment, each of which has its own shards and eventually holds every
-// record
-
-export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
-
-export const SITE_SETTINGS = {
-  DHT_REGIONS: text<readonly ShardSite[]>(
-    'Comma-separated location hints of the regions that each hold a full copy of the [DHT](../protocol/dht/README.md#regions). Never change the first one',
-    '',
-    `must list regions from ${REGIONS.join(', ')}, each at most once`,
-    parseSites,
-  ),
-}
-
-type SiteSettings = RawValuesOf<typeof SITE_SETTINGS>
-
-/** Throws RangeError if the setting is invalid. */
-export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[] {
-  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
-}
-
-/**
- * Sorts sites by their distance from a region. If the region is unknown, the order is unchanged.
- */
-export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
-  if (from === '' || sites.length === 1) {
-    return sites
-  }
-
-  return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
-}
-
-function parseSites(raw: string): readonly ShardSite[] | undefined {
-  if (raw === '') {
-    return ONE_SITE
-  }
-
-  const names = raw.split(',').map((name) => name.trim())
-  const known = names.filter(isRegion)
-  if (known.length < names.length || new Set(known).size < known.length) {
-    return undefined
-  }
-
-  return known.map((hint, at) => ({ region: at === 0 ? '' : hint, hint }))
-}
 
 export interface PendingCopies {
   readonly site: number
@@ -63,7 +15,7 @@ export interface PendingCopies {
 }
 
 export class RegionQuery {
-  readonly #leaves: readonly ShardTreeCache[]
+  readonly #trees: readonly ShardTreeCache[]
   readonly #requests: readonly ShardRequest[]
   readonly #answers: ShardAnswer[] = []
   /** The region that stored each write. */
@@ -71,17 +23,17 @@ export class RegionQuery {
   #site = 0
   #query: ShardQuery
   /** Indexes of the requests that are being sent to the current region. */
-  #open: readonly number[]
+  #unsettled: readonly number[]
 
   /** `leaves` holds each region's cached shard tree, nearest region first. */
   constructor(
     leaves: readonly [ShardTreeCache, ...ShardTreeCache[]],
     requests: readonly ShardRequest[],
   ) {
-    this.#leaves = leaves
+    this.#trees = leaves
     this.#requests = requests
     this.#query = new ShardQuery(leaves[0], requests)
-    this.#open = [...requests.keys()]
+    this.#unsettled = [...requests.keys()]
   }
 
   /** Index of the region to call now. */
@@ -108,20 +60,18 @@ export class RegionQuery {
       return undefined
     }
 
-    const open = this.#open.filter((index, i) => !this.#settles(index, found[i]))
-    const leaves = this.#leaves[this.#site + 1]
-    this.#open = open
+    const unsettled = this.#unsettled.filter((index, i) => !this.#recordAnswer(index, found[i]))
+    const leaves = this.#trees[this.#site + 1]
+    this.#unsettled = unsettled
 
-    if (open.length === 0 || leaves === undefined) {
-      this.#open = []
+    if (unsettled.length === 0 || leaves === undefined) {
+      this.#unsettled = []
       return this.#answers
     }
 
     this.#site++
-    this.#query = new ShardQuery(
-      leaves,
-      open.map((index) => this.#requests[index] as ShardRequest),
-    )
+    const requests = unsettled.map((index) => this.#requests[index] as ShardRequest)
+    this.#query = new ShardQuery(leaves, requests)
 
     return undefined
   }
@@ -131,26 +81,31 @@ export class RegionQuery {
    * has returned a result.
    */
   behind(): readonly PendingCopies[] {
-    return [...this.#leaves.keys()]
-      .map((site) => ({
-        site,
-        requests: [...this.#writtenAt].flatMap(([request, at]) => (at === site ? [] : [request])),
-      }))
-      .filter(({ requests }) => requests.length > 0)
+    const writes = [...this.#writtenAt.keys()]
+    const copies: PendingCopies[] = []
+
+    for (const site of this.#trees.keys()) {
+      const requests = writes.filter((write) => this.#writtenAt.get(write) !== site)
+      if (requests.length > 0) {
+        copies.push({ site, requests })
+      }
+    }
+
+    return copies
   }
 
   /** Records one region's answer, and returns true if no further region has to be asked. */
-  #settles(index: number, answer: ShardAnswer | undefined): boolean {
+  #recordAnswer(index: number, answer: ShardAnswer | undefined): boolean {
     const request = this.#requests[index]
     if (request === undefined || answer === undefined) {
       return true
     }
 
-    const before = this.#answers[index]
+    const previous = this.#answers[index]
 
     // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer
     // replaces it only if that region finds or stores the record.
-    if (before === undefined || before.kind === 'refused') {
+    if (previous === undefined || previous.kind === 'refused') {
       this.#answers[index] = answer
     }
 

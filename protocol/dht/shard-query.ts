@@ -26,14 +26,15 @@ const BUSY_MS = 1_000
  */
 const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
 
-interface Part {
-  readonly pending: Pending
+/** The share of a request that goes to one shard. */
+interface RequestPart {
+  readonly pending: PendingRequest
   readonly request: ShardRequest
   readonly shard: string
   tries: number
 }
 
-interface Pending {
+interface PendingRequest {
   readonly request: ShardRequest
   readonly answers: ShardAnswer[]
   /** Number of parts that are still unanswered. */
@@ -44,13 +45,13 @@ interface Pending {
 }
 
 export class ShardQuery {
-  readonly #leaves: ShardTreeCache
-  readonly #pending: readonly Pending[]
-  readonly #calls = new Map<ShardCall, readonly Part[]>()
-  #waiting: Part[] = []
+  readonly #tree: ShardTreeCache
+  readonly #pending: readonly PendingRequest[]
+  readonly #calls = new Map<ShardCall, readonly RequestPart[]>()
+  #waiting: RequestPart[] = []
 
   constructor(leaves: ShardTreeCache, requests: readonly ShardRequest[]) {
-    this.#leaves = leaves
+    this.#tree = leaves
     this.#pending = requests.map((request) => ({
       request,
       answers: [],
@@ -94,77 +95,77 @@ export class ShardQuery {
       return undefined
     }
 
-    return this.#pending.map(({ request, answers }) => merged(request, answers))
+    return this.#pending.map(({ request, answers }) => mergeAnswers(request, answers))
   }
 
   /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
-  #route(pending: Pending, request: ShardRequest, tries: number): void {
+  #route(pending: PendingRequest, request: ShardRequest, tries: number): void {
     if (request.kind === 'closest') {
       return this.#queryNearest(pending)
     }
 
     if (request.kind === 'provide') {
-      const byShard = Map.groupBy(request.keys, ({ key }) => this.#leaves.leafOf(key))
+      const byShard = Map.groupBy(request.keys, ({ key }) => this.#tree.leafOf(key))
       for (const [shard, keys] of byShard) {
         this.#enqueue(pending, { ...request, keys }, shard, tries)
       }
     } else {
       const key = request.kind === 'put' ? request.record.key : request.key
-      this.#enqueue(pending, request, this.#leaves.leafOf(key), tries)
+      this.#enqueue(pending, request, this.#tree.leafOf(key), tries)
     }
   }
 
-  #queryNearest(pending: Pending): void {
+  #queryNearest(pending: PendingRequest): void {
     const { request, queried, round } = pending
     if (request.kind !== 'closest') {
       return
     }
 
-    const more = CLOSEST_ROUNDS[round]
-    if (more === undefined) {
+    const leafCount = CLOSEST_ROUNDS[round]
+    if (leafCount === undefined) {
       return
     }
 
     pending.round++
 
-    const leaves = this.#leaves.nearest(request.target).filter((leaf) => !queried.has(leaf))
-    for (const leaf of leaves.slice(0, more)) {
+    const leaves = this.#tree.nearest(request.target).filter((leaf) => !queried.has(leaf))
+    for (const leaf of leaves.slice(0, leafCount)) {
       this.#enqueue(pending, request, leaf)
     }
   }
 
-  #enqueue(pending: Pending, request: ShardRequest, shard: string, tries = 0): void {
+  #enqueue(pending: PendingRequest, request: ShardRequest, shard: string, tries = 0): void {
     pending.open++
     pending.queried.add(shard)
     this.#waiting.push({ pending, request, shard, tries })
   }
 
-  #settle(part: Part, answer: ShardAnswer | undefined): void {
+  #settle(part: RequestPart, answer: ShardAnswer | undefined): void {
     const { pending, request, tries } = part
     pending.open--
 
-    const isLast = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
+    const isLastAttempt = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
     if (answer?.kind === 'moved') {
-      this.#leaves.note(answer)
-      if (isLast) {
+      this.#tree.note(answer)
+      if (isLastAttempt) {
         pending.answers.push(refusal('busy', BUSY_MS))
       } else {
         this.#redirect(part, answer.leaves)
       }
     } else if (answer !== undefined) {
       pending.answers.push(answer)
-    } else if (isLast || tries > 0) {
+    } else if (isLastAttempt || tries > 0) {
       pending.answers.push(FAILED)
     } else {
       this.#enqueue(pending, request, part.shard, tries + 1)
     }
 
-    if (request.kind === 'closest' && pending.open === 0 && isShort(pending)) {
+    if (request.kind === 'closest' && pending.open === 0 && needsMoreRecords(pending)) {
       this.#queryNearest(pending)
     }
   }
 
-  #redirect({ pending, request, tries }: Part, leaves: readonly string[]): void {
+  #redirect({ pending, request, tries }: RequestPart, leaves: readonly string[]): void {
     if (request.kind !== 'closest') {
       return this.#route(pending, request, tries + 1)
     }
@@ -179,15 +180,16 @@ export class ShardQuery {
 
 const FAILED: ShardAnswer = refusal('internal', BUSY_MS)
 
-function isShort({ request, answers }: Pending): boolean {
+function needsMoreRecords({ request, answers }: PendingRequest): boolean {
   if (request.kind !== 'closest') {
     return false
   }
 
-  return answers.reduce((sum, answer) => sum + recordsOf(answer).length, 0) < request.limit
+  const found = answers.reduce((sum, answer) => sum + closestRecords(answer).length, 0)
+  return found < request.limit
 }
 
-function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
+function closestRecords(answer: ShardAnswer): readonly ClosestEntry[] {
   return answer.kind === 'closest' ? answer.records : []
 }
 
@@ -196,12 +198,12 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
  * refused, and the caller can safely retry it. The exception is a `closest` request, for which a
  * refusal is ignored if any shard found a record.
  */
-function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
+function mergeAnswers(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')
   const [first = FAILED] = answers
 
   if (request.kind === 'closest') {
-    const found = answers.flatMap(recordsOf)
+    const found = answers.flatMap(closestRecords)
     if (found.length === 0 && refused !== undefined) {
       return refused
     }
@@ -210,8 +212,12 @@ function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAn
     return { kind: 'closest', records: nearest.slice(0, request.limit) }
   }
 
-  if (refused !== undefined || request.kind !== 'provide') {
-    return refused ?? first
+  if (refused !== undefined) {
+    return refused
+  }
+
+  if (request.kind !== 'provide') {
+    return first
   }
 
   const stored = answers.filter((answer) => answer.kind === 'stored')

@@ -4,7 +4,7 @@
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
-import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
+import { bitAt, leadingBits, ROOTS, rootPrefix } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
 
 /**
@@ -63,8 +63,9 @@ export class ShardTreeCaches {
   /** Returns the known leaves of each site, in the order of the sites. */
   of(network: string, sites: readonly ShardSite[]): readonly [ShardTreeCache, ...ShardTreeCache[]] {
     const trees = sites.map(({ region }) => {
-      const tree = this.#trees.get(`${network}/${region}`) ?? new ShardTreeCache()
-      this.#trees.set(`${network}/${region}`, tree)
+      const key = `${network}/${region}`
+      const tree = this.#trees.get(key) ?? new ShardTreeCache()
+      this.#trees.set(key, tree)
       return tree
     })
 
@@ -80,9 +81,9 @@ export class ShardTreeCache {
   readonly #splits = new Set<string>()
 
   leafOf(key: Key): string {
-    let prefix = rootOf(key)
+    let prefix = rootPrefix(key)
     while (this.#splits.has(prefix)) {
-      prefix = bitsOf(key, prefix.length + 1)
+      prefix = leadingBits(key, prefix.length + 1)
     }
 
     return prefix
@@ -128,8 +129,10 @@ export class ShardTreeCache {
 
   /** Returns all leaves, those nearest to the target first. */
   nearest(target: Key): readonly string[] {
+    // The XOR of a prefix and the target, as a string of bits that sorts by distance.
     const distance = (leaf: string) =>
-      [...leaf].map((bit, at) => Number(bit) ^ bitOf(target, at)).join('')
+      [...leaf].map((bit, index) => Number(bit) ^ bitAt(target, index)).join('')
+
     const leaves = ROOTS.flatMap((root) => this.below(root))
     return leaves
       .map((leaf) => ({ leaf, distance: distance(leaf) }))

@@ -33,8 +33,13 @@ export function isNode(text: string): boolean {
 }
 
 /** Returns the name of the node's parent, or undefined for the root. */
-export function parentOf(node: string): string | undefined {
-  return node === ROOT ? undefined : node.slice(0, Math.max(0, node.lastIndexOf('.')))
+export function parentNode(node: string): string | undefined {
+  if (node === ROOT) {
+    return undefined
+  }
+
+  const lastDot = node.lastIndexOf('.')
+  return lastDot === -1 ? ROOT : node.slice(0, lastDot)
 }
 
 /**

@@ -45,13 +45,9 @@ export class FairRate {
   take(sender: string, message: Reliability, cost: number, nowMs: number): number {
     const { perSecond, burst } = rateFor(this.#rate, message)
     const isQuiet = message.isReliable && this.#isQuiet(sender, cost, nowMs)
-    const taken = take(
-      this.#paidUntilMs,
-      { perSecond, burst: isQuiet ? 2 * burst : burst },
-      cost,
-      nowMs,
-    )
+    const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
 
+    const taken = take(this.#paidUntilMs, rate, cost, nowMs)
     if (!taken.ok) {
       return taken.retryAfterMs
     }
@@ -72,11 +68,13 @@ export class FairRate {
     }
   }
 
+  /** Charges the sender's own bucket, and returns true if it is within half of its fair share. */
   #isQuiet(name: string, cost: number, nowMs: number): boolean {
     const senders = this.#senders
     const before = senders.get(name)?.paidUntilMs ?? FULL
     senders.delete(name)
 
+    // Forget the senders that are no longer active.
     for (const [oldest, { activeAtMs }] of senders) {
       if (nowMs - activeAtMs < ACTIVE_MS && senders.size < SENDERS_MAX) {
         break

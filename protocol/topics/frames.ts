@@ -16,16 +16,17 @@ export type RefusalReason = (typeof REASONS)[number]
  * Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch
  * can be freed.
  */
-const copied = <Value extends { readonly bytes: Uint8Array }>(
+function parsedFromCopy<Value extends { readonly bytes: Uint8Array }>(
   parse: (bytes: Uint8Array) => Value,
-) =>
-  t.mapped(
+) {
+  return t.mapped(
     t.rest,
     (bytes) => parse(bytes.slice()),
     ({ bytes }) => bytes,
   )
+}
 
-export const MESSAGE = copied(parseMessage)
+export const MESSAGE = parsedFromCopy(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
 const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
 /** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
@@ -47,7 +48,7 @@ const FRAME = t.union(
      * forward it.
      */
     unrelayed: { message: MESSAGE },
-    publisherKey: { publisherKey: copied(parsePublisherKey) },
+    publisherKey: { publisherKey: parsedFromCopy(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
     have: { ids },
     want: { ids },
@@ -116,10 +117,8 @@ export function decodeFrames(
         lists++
       }
 
-      if (
-        from === 'peer' &&
-        (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists)
-      ) {
+      const exceedsLimits = frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists
+      if (from === 'peer' && exceedsLimits) {
         t.badValue()
       }
     }
@@ -131,8 +130,8 @@ export function decodeFrames(
 /** Splits the ids into frames of at most `IDS_MAX` ids each. */
 export function idFrames(kind: 'have' | 'want' | 'confirm', ids: readonly string[]): TopicFrame[] {
   const frames: TopicFrame[] = []
-  for (let at = 0; at < ids.length; at += IDS_MAX) {
-    frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })
+  for (let start = 0; start < ids.length; start += IDS_MAX) {
+    frames.push({ kind, ids: ids.slice(start, start + IDS_MAX) })
   }
 
   return frames

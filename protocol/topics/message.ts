@@ -29,6 +29,8 @@ export const PREIMAGE_AT = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
 /** The size of a publisher key without the edge's endorsement. */
 export const PUBLISHER_KEY_BYTES = PREIMAGE_AT + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
+/** The most that an edge's endorsement, with the user's JSON, may add to a publisher key. */
+const ENDORSEMENT_BYTES_MAX = 1_024
 const PREVIOUS_AT = ID_BYTES + 1
 const HEADER_BYTES = PREVIOUS_AT + ID_BYTES
 const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
@@ -66,7 +68,7 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
     throw new WireError('truncated')
   }
 
-  if (bytes.length > PUBLISHER_KEY_BYTES + 1_024) {
+  if (bytes.length > PUBLISHER_KEY_BYTES + ENDORSEMENT_BYTES_MAX) {
     throw new WireError('trailing')
   }
 
@@ -75,7 +77,7 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parseMessage(bytes: Uint8Array): TopicMessage {
-  const bodyBytes = bytes.length - bodyAt(bytes) - SIZES.compactSignature
+  const bodyBytes = bytes.length - bodyOffset(bytes) - SIZES.compactSignature
   if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) {
     throw new WireError('bad-value')
   }
@@ -84,7 +86,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
   const flags = bytes[ID_BYTES] as number
   return {
     id,
-    session: sessionOf(id),
+    session: messageSession(id),
     priority: PRIORITIES[flags & FLAG.priority] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
@@ -106,17 +108,14 @@ export function messageHeader(
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
 
-  const header = t.encode(
-    HEADER,
-    { session, time: timeMs % 2 ** 32, flags, previousId },
-    HEADER_BYTES,
-  )
+  const fields = { session, time: timeMs % 2 ** 32, flags, previousId }
+  const header = t.encode(HEADER, fields, HEADER_BYTES)
 
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
 }
 
 /** A message's id is predictable, so its trace takes its id from the signature. */
-export function traceIdOf({ bytes }: TopicMessage): Uint8Array {
+export function readTraceId({ bytes }: TopicMessage): Uint8Array {
   const signature = bytes.subarray(-SIZES.compactSignature)
   return signature.subarray(0, TRACE_ID_BYTES)
 }
@@ -125,7 +124,7 @@ function isRedated(bytes: Uint8Array): boolean {
   return ((bytes[ID_BYTES] ?? 0) & FLAG.redated) !== 0
 }
 
-function bodyAt(bytes: Uint8Array): number {
+function bodyOffset(bytes: Uint8Array): number {
   return isRedated(bytes) ? HEADER_BYTES + ID_BYTES : HEADER_BYTES
 }
 
@@ -133,33 +132,40 @@ function bodyAt(bytes: Uint8Array): number {
  * A publisher dates a message again if it became stale, which gives it a new id. Returns the id
  * that such a message had first, under which some subscribers may have received it.
  */
-export function originalIdOf({ bytes }: TopicMessage): string | undefined {
-  return isRedated(bytes) ? toHex(bytes.subarray(HEADER_BYTES, bodyAt(bytes))) : undefined
+export function readOriginalId({ bytes }: TopicMessage): string | undefined {
+  return isRedated(bytes) ? toHex(bytes.subarray(HEADER_BYTES, bodyOffset(bytes))) : undefined
 }
 
 /**
  * Returns the id of the reliable message that the same client sent before this one, if there is
  * one.
  */
-export function previousIdOf({ bytes }: TopicMessage): string | undefined {
+export function readPreviousId({ bytes }: TopicMessage): string | undefined {
   const id = bytes.subarray(PREVIOUS_AT, HEADER_BYTES)
   return id.some((byte) => byte !== 0) ? toHex(id) : undefined
 }
 
-export function sessionOf(id: string): string {
+export function messageSession(id: string): string {
   return id.slice(0, 2 * SESSION_ID_BYTES)
 }
 
-export function partsOf({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
-  const at = bodyAt(bytes)
-  return { header: bytes.subarray(0, at), body: bytes.subarray(at, -SIZES.compactSignature) }
+export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
+  const offset = bodyOffset(bytes)
+  return {
+    header: bytes.subarray(0, offset),
+    body: bytes.subarray(offset, -SIZES.compactSignature),
+  }
 }
 
 /**
  * Recovers the full timestamp from the 32 bits in an id, by choosing the matching time that is
  * closest to `nowMs`.
  */
-export function timeOf(id: string, nowMs: number): number {
+export function messageTimeMs(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)
-  return wholeMs + ((Number.parseInt(id.slice(2 * SESSION_ID_BYTES), 16) - wholeMs) | 0)
+  const lowBits = Number.parseInt(id.slice(2 * SESSION_ID_BYTES), 16)
+
+  // `| 0` wraps the difference into the range of a signed 32-bit integer.
+  const differenceMs = (lowBits - wholeMs) | 0
+  return wholeMs + differenceMs
 }

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
-import { rootOf } from '../../protocol/dht/key-space.ts'
+import { rootPrefix } from '../../protocol/dht/key-space.ts'
 import { ask, newAddress } from '../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
@@ -49,7 +49,9 @@ it("charges an announcement to the quota of the sender's IP address, whichever p
   deployedWith({ TEST_DHT_ADDRESS_RECORDS: 1 }, async () => {
     // With 17 peers and 16 shards, at least two peers share a shard.
     const peers = await Promise.all(Array.from({ length: 17 }, newPeer))
-    const shards = peers.map(({ id }) => peers.filter((other) => rootOf(other.id) === rootOf(id)))
+    const shards = peers.map(({ id }) =>
+      peers.filter((other) => rootPrefix(other.id) === rootPrefix(id)),
+    )
     const [first, second] = shards.find(({ length }) => length > 1) as [Identity, Identity]
     const from = newAddress()
     expect(await announce('quota', first, { from })).toBe('stored')

@@ -4,8 +4,8 @@
 import { describe, expect, it, vi } from 'vitest'
 import type { EdgeAccess } from '../../client/core/index.ts'
 import { getEdges } from '../../client/core/internals.ts'
-import { announcementOf } from '../../client/dht/dht.ts'
 import { ownEdges } from '../../client/dht/index.ts'
+import { encodeOwnAnnouncement } from '../../client/dht/own-announcement.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { stubHost } from '../support/stub-host.ts'
@@ -21,7 +21,8 @@ function leaving(bytes: number) {
   const long = 'x'.repeat(200)
   const addresses = Array.from({ length: 8 }, () => long)
   const rooms = Array.from({ length: 8 }, () => '')
-  const size = () => announcementOf({ ...SAID, addresses, rooms: rooms.filter(Boolean) }).length
+  const size = () =>
+    encodeOwnAnnouncement({ ...SAID, addresses, rooms: rooms.filter(Boolean) }).length
   for (let at = 0; DHT_ANNOUNCEMENT_BYTES_MAX - size() > bytes && at < rooms.length; at++) {
     rooms[at] = 'r'.repeat(
       Math.max(1, Math.min(60, DHT_ANNOUNCEMENT_BYTES_MAX - size() - bytes - 3)),
@@ -33,7 +34,7 @@ function leaving(bytes: number) {
 
 describe("the client's announcement", () => {
   it("includes the client's node id and edge URLs if they fit within the size limit", () => {
-    expect(tryDecodeAnnouncement(announcementOf(SAID, OURS))).toEqual({ ...SAID, ...OURS })
+    expect(tryDecodeAnnouncement(encodeOwnAnnouncement(SAID, OURS))).toEqual({ ...SAID, ...OURS })
     for (const [room, parts] of [
       [200, ['edges', 'node']],
       [70, ['node']],
@@ -41,7 +42,7 @@ describe("the client's announcement", () => {
       [10, []],
     ] as const) {
       const said = leaving(room)
-      const read = tryDecodeAnnouncement(announcementOf(said, OURS))
+      const read = tryDecodeAnnouncement(encodeOwnAnnouncement(said, OURS))
       expect(read, String(room)).toMatchObject(said)
       expect(
         Object.keys(read ?? {})

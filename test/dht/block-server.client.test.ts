@@ -5,8 +5,8 @@ import { describe, expect, it } from 'vitest'
 import { BlockServer, STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
-  answerReader,
   type BlockAnswer,
+  createAnswerReader,
   encodeWant,
 } from '../../protocol/dht/block-exchange/frames.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
@@ -53,7 +53,7 @@ function serving(find: (first: number) => Promise<Uint8Array | undefined>) {
 type End = ReturnType<typeof pair>['end']
 
 async function answers({ reader }: End, count: number): Promise<readonly BlockAnswer[]> {
-  const [frames, from] = [[] as BlockAnswer[], answerReader()]
+  const [frames, from] = [[] as BlockAnswer[], createAnswerReader()]
   while (frames.length < count) {
     const { value } = await reader.read()
     const read = from(value as Uint8Array)

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
 import { BlockStore, COMMIT_BYTES, STORED_BYTES_MAX } from '../../client/dht/block-store.ts'
-import { type ContentAddress, cidOf, RAW, tryAddress } from '../../client/dht/cids.ts'
+import { type ContentAddress, createCid, RAW, toContentAddress } from '../../client/dht/cids.ts'
 import { SEQUENCES_PER_PAGE_MAX, SequenceStore } from '../../client/dht/sequence-store.ts'
 import type { Block, FileTree } from '../../client/dht/unixfs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -18,7 +18,10 @@ const LATER_MS = 2_000_000
 async function block(seed: number, length = 1_000): Promise<Block> {
   const bytes = new Uint8Array(length)
   new DataView(bytes.buffer).setUint32(0, seed)
-  return { address: tryAddress(cidOf(RAW, await hash.sha256(bytes))) as ContentAddress, bytes }
+  return {
+    address: toContentAddress(createCid(RAW, await hash.sha256(bytes))) as ContentAddress,
+    bytes,
+  }
 }
 
 /**

@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_AGE_MS } from '../../protocol/dht/limits.ts'
-import { diverse } from '../../workers/dht/index.ts'
+import { pickAcrossRegions } from '../../workers/dht/peer-sample.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { announces, newPeer, putRecord } from './http.edge.ts'
 
@@ -58,7 +58,7 @@ describe('peer sample', () => {
     }))
 
     for (let i = 0; i < 20; i++) {
-      const regions = diverse(peers, 4).map(({ region }) => region)
+      const regions = pickAcrossRegions(peers, 4).map(({ region }) => region)
       expect(regions.slice(0, 3).sort()).toEqual(['a', 'b', 'c'])
       expect(regions.length).toBe(4)
     }

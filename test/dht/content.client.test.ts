@@ -3,13 +3,19 @@
 import { encode as encodeNode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
 import { describe, expect, it } from 'vitest'
-import { type ContentAddress, cidOf, contentAddressOf, DAG_PB, RAW } from '../../client/dht/cids.ts'
+import {
+  type ContentAddress,
+  createCid,
+  DAG_PB,
+  parseContentAddress,
+  RAW,
+} from '../../client/dht/cids.ts'
 import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
 import { BLOCK_CHUNK_BYTES, type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
+import { blockId } from '../../protocol/dht/block-exchange/frames.ts'
 import { CONTENT_LENGTHS, noise } from './random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
@@ -23,14 +29,14 @@ class Shelf {
 
   put(blocks: readonly Block[]): this {
     for (const { address, bytes } of blocks) {
-      this.blocks.set(blockText(address.block), bytes)
+      this.blocks.set(blockId(address.block), bytes)
     }
 
     return this
   }
 
   async node(codec: number, bytes: Uint8Array): Promise<ContentAddress> {
-    const address = contentAddressOf('test', cidOf(codec, await hash.sha256(bytes)))
+    const address = parseContentAddress('test', createCid(codec, await hash.sha256(bytes)))
     this.put([{ address, bytes }])
     return address
   }
@@ -42,7 +48,7 @@ class Shelf {
   ) {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
-      const bytes = this.blocks.get(blockText(block))
+      const bytes = this.blocks.get(blockId(block))
       if (bytes === undefined) {
         throw new Error("the requested block is not in the test's store")
       }

@@ -4,7 +4,7 @@
 import { HELLO, PRESENCE } from '../../client/dht/mesh/node-id.ts'
 import { readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { answerReader, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
+import { createAnswerReader, createWantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { tryDecodeMesh } from '../../protocol/dht/mesh/messages.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import {
@@ -32,8 +32,8 @@ function framesIn(bytes: Uint8Array, read: (chunk: Uint8Array) => readonly unkno
 
 export const decoders: Decoders = {
   'protocol/dht/block-exchange/frames.ts': {
-    wants: (bytes) => framesIn(bytes, wantReader()),
-    answers: (bytes) => framesIn(bytes, answerReader()),
+    wants: (bytes) => framesIn(bytes, createWantReader()),
+    answers: (bytes) => framesIn(bytes, createAnswerReader()),
   },
   'protocol/dht/mesh/messages.ts': { tryDecodeMesh },
   'protocol/dht/records/announcement.ts': { tryDecodeAnnouncement },

@@ -8,7 +8,7 @@ import { blake3 } from '@noble/hashes/blake3.js'
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { cidOf, RAW } from '../../client/dht/cids.ts'
+import { createCid, RAW } from '../../client/dht/cids.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -126,7 +126,7 @@ describe('DHT', () => {
   it('skips a peer that is listed under a capability but has no announcement', async () => {
     const [alice, mallory, carol] = [await connects(), await connects(), await connects()]
     await alice.dht.announce({ capabilities: ['archive'] })
-    const listing = cidOf(
+    const listing = createCid(
       RAW,
       await hash.sha256(new TextEncoder().encode('waypost/1 capability archive')),
     )

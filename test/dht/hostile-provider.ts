@@ -3,7 +3,7 @@
 
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
-import { encodeBlockHead, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
+import { createWantReader, encodeBlockHead } from '../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 
 /** Returns the answer to a request, or undefined for no answer. */
@@ -20,7 +20,7 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
   const host = getFeatureHost(peer.waypost, 'dht')
   const { onStream } = host.peers
   const serve = async ({ readable, writable }: ByteStream) => {
-    const [wants, writer] = [wantReader(), writable.getWriter()]
+    const [wants, writer] = [createWantReader(), writable.getWriter()]
     for await (const bytes of readable) {
       const frames = wants(bytes)
       if (typeof frames === 'string') {

@@ -8,7 +8,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { blake3Of } from '../../protocol/dht/crypto/blake3.ts'
 import { verifyProvidedKey } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import { compareDistance, rootOf } from '../../protocol/dht/key-space.ts'
+import { compareDistance, rootPrefix } from '../../protocol/dht/key-space.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
@@ -163,7 +163,7 @@ describe('DHT name over HTTP', () => {
     const peer = await newPeer()
     const { key, bytes } = await signs(peer)
     expect((await putRecord(peer, key, bytes)).status).toBe(201)
-    await shardObject('default', rootOf(key)).childSplit([rootOf(key)])
+    await shardObject('default', rootPrefix(key)).childSplit([rootPrefix(key)])
     expect(await bytesOf(await ask(`/v1/dht/records/${peerIdText(key)}`))).toEqual(bytes)
   })
 

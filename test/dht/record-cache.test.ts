@@ -1,7 +1,7 @@
 // Tests expiry, eviction and invalidation in the record cache.
 
 import { describe, expect, it } from 'vitest'
-import { cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
+import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
 import { VALUE_TAG } from '../../protocol/dht/records/record.ts'
 
 const NAME = 2
@@ -42,7 +42,7 @@ describe('record cache', () => {
   it('invalidates a key when it is written, and stores a repeated record once', () => {
     const hot = new RecordCache(2_300, 10)
     const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) =>
-      cacheKeyOf('net', { key }),
+      toCacheKey('net', { key }),
     ) as [string, string]
 
     for (let i = 0; i < 10; i++) {
@@ -59,9 +59,9 @@ describe('record cache', () => {
   it('stores the answer to each kind of request separately, and invalidates all of them together', () => {
     const [hot, key] = [new RecordCache(10_000, 10), Uint8Array.of(1)]
     const names = ([undefined, 'signed', 'value'] as const).map((of) =>
-      cacheKeyOf('net', { key, of }),
+      toCacheKey('net', { key, of }),
     )
-    expect(new Set([...names, cacheKeyOf('other', { key })]).size).toBe(4)
+    expect(new Set([...names, toCacheKey('other', { key })]).size).toBe(4)
 
     for (const name of names) {
       hot.keep(name, record(10, 100), 0)

@@ -16,7 +16,7 @@ import {
 import {
   encodeIpns,
   encodeValue,
-  type ReadRecord,
+  type ParsedRecord,
   readRecord,
 } from '../../protocol/dht/records/record.ts'
 import { BLAKE3, SHA2_256 } from '../../protocol/dht/types.ts'
@@ -238,6 +238,6 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
 
 it('decodes records as views of the input, without copying', () => {
   const bytes = encodeValue({ code: SHA2_256, ttlSeconds: 60, value: utf8('waypost') })
-  const read = readRecord(bytes) as Extract<ReadRecord, { kind: 'value' }>
+  const read = readRecord(bytes) as Extract<ParsedRecord, { kind: 'value' }>
   expect(read.value.buffer).toBe(bytes.buffer)
 })

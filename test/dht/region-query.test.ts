@@ -3,28 +3,29 @@
 
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { ROOTS, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
-import { nearestFirst, ONE_SITE, RegionQuery, sitesOf } from '../../protocol/dht/region-query.ts'
+import { parseShardName, ROOTS, shardObjectName } from '../../protocol/dht/key-space.ts'
+import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { nearestFirst, ONE_SITE, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { keyOf, peerOf, valueRecord } from './sample-records.ts'
 
 describe('DHT regions', () => {
   it('may each be listed only once, and the first region is omitted from the names of its shards', () => {
-    expect(sitesOf({})).toBe(ONE_SITE)
-    expect(sitesOf({ DHT_REGIONS: ' ' })).toBe(ONE_SITE)
-    expect(sitesOf({ DHT_REGIONS: 'weur, apac' })).toEqual([
+    expect(readSites({})).toBe(ONE_SITE)
+    expect(readSites({ DHT_REGIONS: ' ' })).toBe(ONE_SITE)
+    expect(readSites({ DHT_REGIONS: 'weur, apac' })).toEqual([
       { region: '', hint: 'weur' },
       { region: 'apac', hint: 'apac' },
     ])
 
     for (const DHT_REGIONS of ['mars', 'weur,weur', 'weur,', ',']) {
-      expect(() => sitesOf({ DHT_REGIONS })).toThrow(/DHT_REGIONS/)
+      expect(() => readSites({ DHT_REGIONS })).toThrow(/DHT_REGIONS/)
     }
   })
 
   it("are queried nearest first, or in the listed order if the client's region is unknown", () => {
-    const sites = sitesOf({ DHT_REGIONS: 'weur,enam,apac' })
+    const sites = readSites({ DHT_REGIONS: 'weur,enam,apac' })
     const from = (asker: Parameters<typeof nearestFirst>[1]) =>
       nearestFirst(sites, asker)
         .map(({ hint }) => hint)
@@ -42,7 +43,7 @@ describe('DHT regions', () => {
     for (const region of ['', ...REGIONS] as const) {
       for (const prefix of [...ROOTS, '010101']) {
         const place = { network: 'demo', region, prefix }
-        expect(shardAddressOf(shardObjectName('demo', prefix, region))).toEqual(place)
+        expect(parseShardName(shardObjectName('demo', prefix, region))).toEqual(place)
       }
     }
 
@@ -54,7 +55,7 @@ describe('DHT regions', () => {
       'demo/dht/weur/apac/0101',
       'demo/dht/weur',
     ]) {
-      expect(shardAddressOf(name)).toBeUndefined()
+      expect(parseShardName(name)).toBeUndefined()
     }
   })
 })

@@ -5,7 +5,7 @@ import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { rootOf, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
+import { parseShardName, rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
 import type { Key, ShardRequest } from '../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../workers/dht/shard-client.ts'
@@ -23,7 +23,7 @@ const shards = (env as unknown as { readonly SHARDS: ShardNamespace }).SHARDS
 function without(...cut: readonly Site[]): ShardNamespace {
   return {
     getByName(name, options) {
-      const region = shardAddressOf(name)?.region ?? ''
+      const region = parseShardName(name)?.region ?? ''
       if (cut.some((site) => site === region)) {
         throw new Error('the region is down')
       }
@@ -77,7 +77,7 @@ const get = (network: string, key: Key, asking: Terms = {}) =>
 async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array | undefined> {
   const request: ShardRequest = { kind: 'get', key }
   const [answer] = await shards
-    .getByName(shardObjectName(network, rootOf(key), site))
+    .getByName(shardObjectName(network, rootPrefix(key), site))
     .execute([request])
 
   return answer?.kind === 'record' ? answer.bytes : undefined

@@ -7,7 +7,7 @@ import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/re
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { checkNode } from '../../protocol/dht/mesh/crypto/node-id.ts'
+import { verifyNodeClaim } from '../../protocol/dht/mesh/crypto/node-id.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
@@ -117,9 +117,9 @@ describe('announcement', () => {
     expect(await bob.dht.findPeer(alice.id, { thorough: true })).toMatchObject({ region: 'weur' })
     const { signed } = await recordOf(edge.url, alice.id)
     const claim = tryDecodeAnnouncement(signed.value)?.node
-    expect(claim && (await checkNode(hash, parsePeerId(alice.id), claim, Date.now()))).toHaveLength(
-      32,
-    )
+    expect(
+      claim && (await verifyNodeClaim(hash, parsePeerId(alice.id), claim, Date.now())),
+    ).toHaveLength(32)
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
     await alice.dht.provide(cid)
     expect(await bob.dht.providers(cid)).toMatchObject([{ peer: alice.id, region: 'weur' }])

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   compareDistance,
-  bitsOf as firstBits,
+  leadingBits as firstBits,
   KEY_BITS,
   ROOTS,
 } from '../../protocol/dht/key-space.ts'
@@ -21,7 +21,7 @@ import type {
 
 const key = (...bytes: readonly number[]): Key =>
   Uint8Array.from({ length: 32 }, (_, i) => bytes[i] ?? 0)
-const bitsOf = (at: Key) => firstBits(at, KEY_BITS)
+const leadingBits = (at: Key) => firstBits(at, KEY_BITS)
 const anyKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
 /**
@@ -49,7 +49,7 @@ class Trie {
 
   leafOf(at: Key): string {
     return ROOTS.flatMap((root) => this.leavesBelow(root)).find((leaf) =>
-      bitsOf(at).startsWith(leaf),
+      leadingBits(at).startsWith(leaf),
     ) as string
   }
 
@@ -65,7 +65,7 @@ class Trie {
     }
 
     if (request.kind === 'closest') {
-      const here = this.peers.filter((peer) => bitsOf(peer).startsWith(shard))
+      const here = this.peers.filter((peer) => leadingBits(peer).startsWith(shard))
       const nearest = here.sort((a, b) => compareDistance(a, b, request.target))
       const records = nearest.slice(0, request.limit).map((peer) => ({ key: peer, bytes: peer }))
 
@@ -73,7 +73,7 @@ class Trie {
     }
 
     if (request.kind === 'provide') {
-      expect(request.keys.every(({ key }) => bitsOf(key).startsWith(shard))).toBe(true)
+      expect(request.keys.every(({ key }) => leadingBits(key).startsWith(shard))).toBe(true)
       return { kind: 'stored', expiresAtMs: request.keys.length, isNew: false }
     }
 
@@ -196,7 +196,7 @@ describe('shard query', () => {
     fc.assert(
       fc.property(
         anySplits,
-        fc.uniqueArray(anyKey, { selector: bitsOf, maxLength: 60 }),
+        fc.uniqueArray(anyKey, { selector: leadingBits, maxLength: 60 }),
         anyKey,
         fc.integer({ min: 1, max: 20 }),
         (splits, peers, target, limit) => {

@@ -4,12 +4,12 @@
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../protocol/dht/records/record.ts'
-import { cacheUrlOf, cacheValue } from '../../workers/dht/verified-requests.ts'
+import { cacheValue, valueCacheUrl } from '../../workers/dht/value-cache.ts'
 import { ask, newPeer, putRecord, putValue, randomBytes, signs, suite } from './http.edge.ts'
 
 const cache = (caches as unknown as { readonly default: Cache }).default
 const bytesOf = async (response: Response) => new Uint8Array(await response.arrayBuffer())
-const cachedAt = (network: string, key: Uint8Array) => cache.match(cacheUrlOf(network, key))
+const cachedAt = (network: string, key: Uint8Array) => cache.match(valueCacheUrl(network, key))
 
 /** Puts a value in the cache without storing it in any shard. */
 async function onlyCached(network: string, aheadMs = 600_000) {
@@ -20,7 +20,7 @@ async function onlyCached(network: string, aheadMs = 600_000) {
     'Cache-Control': 'public, max-age=600',
     'X-Expires-At': `${Date.now() + aheadMs}`,
   }
-  await cache.put(cacheUrlOf(network, key), new Response(record, { headers }))
+  await cache.put(valueCacheUrl(network, key), new Response(record, { headers }))
   const path = `/v1/dht/records/${peerIdText(key)}`
 
   return { key, value, path }

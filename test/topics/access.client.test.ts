@@ -5,12 +5,12 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { TopicCodec } from '../../client/topics/codec.ts'
-import { RelaySocket } from '../../client/topics/subscription.ts'
+import { RelaySocket } from '../../client/topics/relay-socket.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { PUBLIC } from '../../protocol/topics/crypto/password.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
-import { parseMessage, partsOf } from '../../protocol/topics/message.ts'
+import { parseMessage, splitMessage } from '../../protocol/topics/message.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { subscribe } from './subscribers.ts'
@@ -88,7 +88,7 @@ it('closes the socket that sent a forged message, and does not forward the messa
     { kind: 'publisherKey', publisherKey },
     {
       kind: 'message',
-      message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)),
+      message: parseMessage(message.bytes.with(splitMessage(message).header.length, 0)),
     },
   ])
 

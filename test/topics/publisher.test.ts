@@ -8,7 +8,7 @@ import { Publisher } from '../../client/topics/publisher.ts'
 import { PUBLIC } from '../../protocol/topics/crypto/password.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import type { GossipInput } from '../../protocol/topics/gossip/types.ts'
-import { originalIdOf, previousIdOf, timeOf } from '../../protocol/topics/message.ts'
+import { messageTimeMs, readOriginalId, readPreviousId } from '../../protocol/topics/message.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 
 const suite = await openSuite()
@@ -61,9 +61,9 @@ it('dates a stale message again, and resolves its send when the relay accepts it
   publisher.answered({ kind: 'sent', id: message.id })
   await sent
 
-  expect(timeOf(message.id, clock.edgeMs)).toBe(clock.edgeMs)
-  expect(originalIdOf(message)).toBe(original.message.id)
-  expect(previousIdOf(message)).toBeUndefined()
+  expect(messageTimeMs(message.id, clock.edgeMs)).toBe(clock.edgeMs)
+  expect(readOriginalId(message)).toBe(original.message.id)
+  expect(readPreviousId(message)).toBeUndefined()
   expect(await codec.checkMessage(publisherKey, message)).toEqual({
     verdict: 'valid',
     value: 'Good night',
@@ -81,7 +81,7 @@ it('names its last message at a new edge, unless it has sent none', async () => 
   publisher.answered({ kind: 'sent', id: message.id })
   await announced
 
-  expect(previousIdOf(message)).toBe(last.message.id)
+  expect(readPreviousId(message)).toBe(last.message.id)
   expect((await codec.checkMessage(publisherKey, message)).value).toBe(NO_VALUE)
 })
 

@@ -13,10 +13,10 @@ import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatu
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   messageHeader,
+  messageTimeMs,
   NONCE_BYTES,
   parseMessage,
   parsePublisherKey,
-  timeOf,
 } from '../../protocol/topics/message.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { toyMessage, toyPublisherKey } from './toy-messages.ts'
@@ -74,7 +74,7 @@ it('rejects a batch with more id lists or frames than an honest peer would send'
 it("reads a message's time correctly when its 32-bit timestamp wraps around", () => {
   const wrapMs = 420 * 2 ** 32
   const { id } = toyMessage(toyPublisherKey(1, wrapMs), wrapMs - 5)
-  expect(timeOf(id, wrapMs + 5)).toBe(wrapMs - 5)
+  expect(messageTimeMs(id, wrapMs + 5)).toBe(wrapMs - 5)
 })
 
 it('rejects a modified publisher key, message or endorsement, and a message that was signed for another topic', async () => {

@@ -7,20 +7,20 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { BLAKE3, type HashCode, type Key, SHA2_256 } from '../../protocol/dht/types.ts'
 
-export interface NamedKey {
+export interface ParsedKey {
   readonly key: Key
   /** The hash function, if the key is a digest. */
   readonly hashCode: HashCode
 }
 
 /** Returns undefined if the text is not a valid key or uses an unsupported hash function. */
-export function namedKey(text: string): NamedKey | undefined {
+export function parseKey(text: string): ParsedKey | undefined {
   // PeerIds and the keys of name records are bare multihashes rather than CIDs.
   if (isPeerId(text)) {
     return { key: parsePeerId(text), hashCode: SHA2_256 }
   }
 
-  const { code, digest } = cidOf(text)?.multihash ?? {}
+  const { code, digest } = parseCid(text)?.multihash ?? {}
   if (digest?.length !== KEY_BYTES || (code !== SHA2_256 && code !== BLAKE3)) {
     return undefined
   }
@@ -28,6 +28,6 @@ export function namedKey(text: string): NamedKey | undefined {
   return { key: digest, hashCode: code }
 }
 
-export function cidOf(text: string): CID | undefined {
+export function parseCid(text: string): CID | undefined {
   return unlessThrown(() => CID.parse(text))
 }

@@ -23,7 +23,7 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { mediaTypeOf } from '../core/validation.ts'
-import { type NamedKey, namedKey } from './record-keys.ts'
+import { type ParsedKey, parseKey } from './record-keys.ts'
 import { handleRequest } from './verified-requests.ts'
 
 /**
@@ -164,18 +164,24 @@ export const dhtRoutes: Routes = {
   },
 }
 
-const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
-  malformed: [400, 'the body is not a well-formed record'],
-  'too-large': [413, 'the body exceeds the maximum size of a record'],
-  'wrong-key': [403, 'the key does not match these bytes, their signer, or the pass'],
-  'wrong-signature': [403, 'the signature is invalid'],
-  expired: [410, 'the record has expired, begins in the future, or is valid for too long'],
-  stale: [409, 'a newer record is stored'],
-  'over-quota': [507, 'the quota of this peer or address is full'],
-  'rate-limited': [429, 'too many requests; try again later'],
-  busy: [503, 'the shard is overloaded; try again later'],
-  quota: [429, 'a quota of the edge is exhausted'],
-  internal: [500, 'the shard failed; try again'],
+const ERRORS: Readonly<Record<DhtRefusal, { status: ErrorStatus; message: string }>> = {
+  malformed: { status: 400, message: 'the body is not a well-formed record' },
+  'too-large': { status: 413, message: 'the body exceeds the maximum size of a record' },
+  'wrong-key': {
+    status: 403,
+    message: 'the key does not match these bytes, their signer, or the pass',
+  },
+  'wrong-signature': { status: 403, message: 'the signature is invalid' },
+  expired: {
+    status: 410,
+    message: 'the record has expired, begins in the future, or is valid for too long',
+  },
+  stale: { status: 409, message: 'a newer record is stored' },
+  'over-quota': { status: 507, message: 'the quota of this peer or address is full' },
+  'rate-limited': { status: 429, message: 'too many requests; try again later' },
+  busy: { status: 503, message: 'the shard is overloaded; try again later' },
+  quota: { status: 429, message: 'a quota of the edge is exhausted' },
+  internal: { status: 500, message: 'the shard failed; try again' },
 }
 
 /**
@@ -185,52 +191,54 @@ const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
 function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
   const { reason, retryAfterMs } =
     answer.kind === 'refused' ? answer : ({ reason: 'internal', retryAfterMs: 0 } as const)
-  return refuse(c, ERRORS[reason][0], reason, ERRORS[reason][1], { retryAfterMs })
+  const { status, message } = ERRORS[reason]
+
+  return refuse(c, status, reason, message, { retryAfterMs })
 }
 
 /** Wraps a handler, and passes it the key that a path parameter names. */
 function withKey(
-  handler: (c: EdgeContext, named: NamedKey) => Promise<Response>,
+  handler: (c: EdgeContext, parsed: ParsedKey) => Promise<Response>,
   parameter = 'key',
 ) {
   return async (c: EdgeContext) => {
-    const named = namedKey(c.req.param(parameter) ?? '')
-    if (named !== undefined) {
-      return handler(c, named)
+    const parsed = parseKey(c.req.param(parameter) ?? '')
+    if (parsed === undefined) {
+      const message = 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes'
+      return refuse(c, 400, 'bad-name', message)
     }
 
-    return refuse(
-      c,
-      400,
-      'bad-name',
-      'invalid key; use a CID, a PeerId, or a multihash of 32 bytes',
-    )
+    return handler(c, parsed)
   }
 }
 
-async function putRecord(c: EdgeContext, named: NamedKey): Promise<Response> {
+async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
   const body = c.get('bytes')
-  const record = mediaTypeOf(c) === RECORD_TYPE ? body : valueRecord(c, named, body)
-  return record === undefined
-    ? refuse(c, 413, 'too-large', ERRORS['too-large'][1])
-    : store(c, { kind: 'put', key: named.key, record })
+  const record = mediaTypeOf(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
+  if (record === undefined) {
+    return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
+  }
+
+  return store(c, { kind: 'put', key: parsed.key, record })
 }
 
 /** Returns undefined if the value is too large. */
-function valueRecord(
+function toValueRecord(
   c: EdgeContext,
-  { hashCode }: NamedKey,
+  { hashCode }: ParsedKey,
   value: Uint8Array,
 ): Uint8Array | undefined {
+  if (value.length > DHT_VALUE_BYTES_MAX) {
+    return undefined
+  }
+
   const ttlSeconds = Number(c.req.query('ttl') ?? DHT_TTL_SECONDS_MAX.value)
-  return value.length > DHT_VALUE_BYTES_MAX
-    ? undefined
-    : encodeValue({ code: hashCode, ttlSeconds, value })
+  return encodeValue({ code: hashCode, ttlSeconds, value })
 }
 
-async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
+async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
-  const answer = await handleRequest(c, { kind: 'get', key, ...(of && { of }) })
+  const answer = await handleRequest(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
   if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   }
@@ -243,10 +251,10 @@ async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   const headers = {
     'X-Expires-At': `${answer.expiresAtMs}`,
     'Cache-Control': value === undefined ? 'no-cache' : immutableUntil(answer.expiresAtMs),
-    ETag: await tagOf(key, value === undefined ? answer.bytes : undefined),
+    ETag: await computeEtag(key, value === undefined ? answer.bytes : undefined),
   }
 
-  if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) {
+  if (matchesEtag(headers.ETag, c.req.header('If-None-Match'))) {
     return c.body(null, 304, headers)
   }
 
@@ -264,17 +272,18 @@ function immutableUntil(expiresAtMs: number): string {
 }
 
 /** Returns the ETag, which is the key for a value and the digest for a signed record. */
-async function tagOf(key: Uint8Array, signed: Uint8Array | undefined): Promise<string> {
-  return `"${toBase64url(signed === undefined ? key : await hash.sha256(signed))}"`
+async function computeEtag(key: Uint8Array, signed: Uint8Array | undefined): Promise<string> {
+  const id = signed === undefined ? key : await hash.sha256(signed)
+  return `"${toBase64url(id)}"`
 }
 
 /** Compares ETags weakly, because a proxy that compresses a response marks its ETag as weak. */
-function isOneOf(tag: string, header: string | undefined): boolean {
-  const tags = (header ?? '').split(',').map((each) => each.trim().replace(/^W\//, ''))
+function matchesEtag(tag: string, header: string | undefined): boolean {
+  const tags = (header ?? '').split(',').map((candidate) => candidate.trim().replace(/^W\//, ''))
   return tags.includes(tag) || tags.includes('*')
 }
 
-async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<Response> {
+async function closestPeers(c: EdgeContext, { key: target }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
   const answer = await handleRequest(c, { kind: 'closest', target, limit })
   if (answer.kind !== 'closest') {
@@ -290,17 +299,21 @@ async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<
 }
 
 /** Stores a provider list. If the path names a key, the list must contain it. */
-async function provide(c: EdgeContext, named: NamedKey | undefined): Promise<Response> {
+async function provide(c: EdgeContext, parsed: ParsedKey | undefined): Promise<Response> {
   const announcement = c.get('bytes')
   const keys = readProvidedList(announcement)?.keys
-  if (named !== undefined && keys?.some((key) => equalBytes(key, named.key)) === false) {
+
+  // A malformed list is refused later, when it is verified.
+  const lacksKey =
+    parsed !== undefined && keys !== undefined && !keys.some((key) => equalBytes(key, parsed.key))
+  if (lacksKey) {
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   }
 
   return store(c, { kind: 'provide', announcement })
 }
 
-async function findProviders(c: EdgeContext, { key }: NamedKey): Promise<Response> {
+async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
   const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
   const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
@@ -336,8 +349,6 @@ async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   }
 
   const { expiresAtMs, isNew } = answer
-  return c.json(
-    { expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>,
-    isNew ? 201 : 200,
-  )
+  const body: s.TypeOf<typeof Stored> = { expiresAt: expiresAtMs, isNew }
+  return c.json(body, isNew ? 201 : 200)
 }

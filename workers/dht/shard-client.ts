@@ -7,13 +7,14 @@ import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
-import { nearestFirst, RegionQuery, sitesOf } from '../../protocol/dht/region-query.ts'
+import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import {
   type ShardSite,
   type ShardTreeCache,
   ShardTreeCaches,
 } from '../../protocol/dht/shard-tree.ts'
+import { nearestFirst, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
@@ -51,19 +52,23 @@ export function queryShards(
   c: EdgeContext,
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
+  const sites = nearestFirst(readSites(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
 
   // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to
   // many shards, some of which may have stored it. And in a deployment with several regions, the
   // other regions may lack a record that the nearest one already had.
-  const wrote = (answer: ShardAnswer, index: number) =>
+  const mayHaveWritten = (answer: ShardAnswer, index: number) =>
     sites.length > 1 ||
     requests[index]?.kind === 'provide' ||
     (answer.kind === 'stored' && answer.isNew)
 
-  return cost.rows === 0 ? execute() : paidWrite(c, cost, execute, (answers) => answers.some(wrote))
+  if (cost.rows === 0) {
+    return execute()
+  }
+
+  return paidWrite(c, cost, execute, (answers) => answers.some(mayHaveWritten))
 }
 
 async function querySites(
@@ -73,38 +78,42 @@ async function querySites(
 ): Promise<readonly ShardAnswer[]> {
   const leaves = trees.of(c.get('network'), sites)
   const query = new RegionQuery(leaves, requests)
-  for (let answers = query.answers(); ; answers = query.answers()) {
-    if (answers !== undefined) {
-      for (const { site, requests } of query.behind()) {
-        const behind = new ShardQuery(leaves[site] as ShardTreeCache, requests)
-        c.executionCtx.waitUntil(finish(c, sites[site] as ShardSite, behind))
-      }
 
-      return answers
-    }
-
-    await round(c, sites[query.site] as ShardSite, query)
+  let answers = query.answers()
+  while (answers === undefined) {
+    await runRound(c, sites[query.site] as ShardSite, query)
+    answers = query.answers()
   }
+
+  for (const { site, requests: writes } of query.behind()) {
+    const copying = new ShardQuery(leaves[site] as ShardTreeCache, writes)
+    c.executionCtx.waitUntil(replicate(c, sites[site] as ShardSite, copying))
+  }
+
+  return answers
 }
 
 /**
  * Replicates writes to another region in the background. A lost write is repaired the next time its
  * owner refreshes the record.
  */
-async function finish(c: EdgeContext, site: ShardSite, query: ShardQuery): Promise<void> {
+async function replicate(c: EdgeContext, site: ShardSite, query: ShardQuery): Promise<void> {
   while (query.answers() === undefined) {
-    await round(c, site, query)
+    await runRound(c, site, query)
   }
 }
 
-async function round(
+/** Makes the calls that the query needs now, in parallel. */
+async function runRound(
   c: EdgeContext,
   site: ShardSite,
   query: ShardQuery | RegionQuery,
 ): Promise<void> {
-  const calls = query
-    .calls()
-    .map(async (call) => ({ call, answers: await callShard(c, site, call) }))
+  const calls = query.calls().map(async (call) => {
+    const answers = await callShard(c, site, call)
+    return { call, answers }
+  })
+
   for (const { call, answers } of await Promise.all(calls)) {
     query.answered(call, answers)
   }
@@ -151,16 +160,20 @@ async function queryClosest(
   request: Extract<ShardRequest, { kind: 'closest' }>,
   execute: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
 ): Promise<readonly ShardAnswer[]> {
-  let own: readonly ShardAnswer[] | undefined
+  let ownAnswers: readonly ShardAnswer[] | undefined
   const load = async () => {
-    own = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
-    return { atMs: Date.now(), value: own[0] }
+    ownAnswers = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
+    return { atMs: Date.now(), value: ownAnswers[0] }
   }
+
   const shared = await peerLists.get(name, PEER_LISTS_SHARED_MS, load).catch((error: unknown) => {
     peerLists.delete(name) // The query retries a failed call, which must then reach the shard.
     throw error
   })
-  const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
+  if (ownAnswers !== undefined) {
+    return ownAnswers
+  }
 
-  return own ?? (isComplete ? [shared] : execute([request]))
+  const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
+  return isComplete ? [shared] : execute([request])
 }

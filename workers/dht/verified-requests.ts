@@ -2,19 +2,18 @@
 // Reads try the isolate's memory, then the data centre's cache, and finally the shards. Each step
 // is about a hundred times slower than the previous step.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeSource } from '../../protocol/dht/client-source.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
-import { type CacheableRecord, cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
-import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
-import type { DhtAnswer, DhtRequest, Key, ShardRequest } from '../../protocol/dht/types.ts'
+import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
+import type { DhtAnswer, DhtRequest, ShardRequest } from '../../protocol/dht/types.ts'
 import { refusal } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
 import { queryShards } from './shard-client.ts'
+import { cacheValue, readCachedValue } from './value-cache.ts'
 
 /**
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's
@@ -23,86 +22,8 @@ import { queryShards } from './shard-client.ts'
 const DHT_HOT_BYTES_MAX = 8 * MIB
 /** How long names and announcements stay in the isolate's cache. */
 const DHT_FRESH_MS = 5_000
-/**
- * After an error, the data centre's cache is bypassed for this long. Some deployments have no
- * cache, and trying it on every request would waste time.
- */
-const DHT_CACHE_ABSENT_MS = 60_000
-
-// ---- the data centre's cache
-//
-// Values are immutable, so they can be kept in Cloudflare's Cache API, which is closer than any
-// shard. Signed records are never put there, because they can be replaced.
-
-const EXPIRES_AT = 'X-Expires-At'
-/**
- * If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is
- * bypassed until this time.
- */
-let absentUntilMs = 0
-
-/**
- * Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses.
- */
-export function cacheUrlOf(network: string, key: Key): string {
-  return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
-}
-
-async function cachedValue(
-  network: string,
-  key: Key,
-  nowMs: number,
-): Promise<CacheableRecord | undefined> {
-  if (nowMs < absentUntilMs) {
-    return undefined
-  }
-
-  try {
-    const response = await caches.default.match(cacheUrlOf(network, key))
-    if (response === undefined) {
-      return undefined
-    }
-
-    const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
-    const bytes = new Uint8Array(await response.arrayBuffer())
-    const isGood =
-      expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
-
-    return isGood ? { kind: 'record', expiresAtMs, bytes } : undefined
-  } catch {
-    absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
-    return undefined
-  }
-}
-
-/**
- * Stores a value in the cache. Returns undefined without doing anything for signed records and for
- * values that are about to expire.
- */
-export function cacheValue(
-  network: string,
-  key: Key,
-  record: CacheableRecord,
-  nowMs: number,
-): Promise<void> | undefined {
-  const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
-  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < absentUntilMs) {
-    return undefined
-  }
-
-  const headers = {
-    'Cache-Control': `public, max-age=${secondsLeft}`,
-    [EXPIRES_AT]: `${record.expiresAtMs}`,
-  }
-  const response = new Response(record.bytes.slice(), { headers })
-
-  return caches.default.put(cacheUrlOf(network, key), response).catch(() => {
-    absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
-  })
-}
-
 /** Shared by all requests of this isolate. */
-const hot = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
+const recentRecords = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
@@ -120,14 +41,15 @@ export async function handleRequest(
     return queryShard(c, query)
   }
 
-  const request = await verifyWrite(await admissionContext(c.env), query, sender, Date.now())
+  const context = await admissionContext(c.env)
+  const request = await verifyWrite(context, query, sender, Date.now())
   if (typeof request === 'string') {
     return refusal(request)
   }
 
   const answer = await queryShard(c, await withSource(c, request))
   if (query.kind === 'put') {
-    hot.forget(c.get('network'), query.key)
+    recentRecords.forget(c.get('network'), query.key)
   }
 
   return answer
@@ -161,8 +83,10 @@ async function get(
   query: DhtRequest & { readonly kind: 'get' },
 ): Promise<DhtAnswer> {
   const network = c.get('network')
-  const [name, nowMs] = [cacheKeyOf(network, query), Date.now()]
-  const known = hot.get(name, nowMs)
+  const name = toCacheKey(network, query)
+  const nowMs = Date.now()
+
+  const known = recentRecords.get(name, nowMs)
   if (known !== undefined) {
     return known
   }
@@ -170,13 +94,13 @@ async function get(
   // Only a request that explicitly asks for a value can use the data centre's cache. For any other
   // request a signed record would take precedence, and signed records are never stored in that
   // cache.
-  const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
+  const cached = query.of === 'value' ? await readCachedValue(network, query.key, nowMs) : undefined
   const answer = cached ?? (await queryShard(c, query))
   if (answer.kind !== 'record') {
     return answer
   }
 
-  hot.keep(name, answer, Date.now())
+  recentRecords.keep(name, answer, Date.now())
 
   const caching =
     cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined

@@ -15,7 +15,7 @@ import {
   TAG_PATTERN,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/machine.ts'
+import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/types.ts'
 import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
@@ -101,7 +101,7 @@ export const topics: EdgeFeature = {
       handler: subscribe,
       objectOf: (c) => {
         const [node = ''] = (c.req.query('lease') ?? '').split(':')
-        return isNode(node) ? relayOf(c, topicOf(c), node) : undefined
+        return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
       },
     }),
     'GET /network/topics': topicListRoute,
@@ -119,7 +119,7 @@ const lastNodes = new BoundedMap<string, { readonly node: string; readonly until
  */
 const LAST_NODE_MS = 5_000
 
-function topicOf(c: EdgeContext): TopicAddress {
+function readTopic(c: EdgeContext): TopicAddress {
   return {
     network: c.get('network'),
     name: c.req.param('room') ?? '',
@@ -127,7 +127,7 @@ function topicOf(c: EdgeContext): TopicAddress {
   }
 }
 
-function relayOf(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
+function getRelay(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
   const locationHint = regionOfNode(node)
   return (c.env as Bindings).TOPIC_RELAYS.getByName(
     relayObjectName(topic, node),
@@ -137,7 +137,7 @@ function relayOf(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
 
 function subscribe(c: EdgeContext): Promise<Response> {
   const join = c.get('join')
-  return joinTree(c, topicOf(c), {
+  return joinTree(c, readTopic(c), {
     peer: peerIdText(join.peer),
     connectionId: toBase64url(join.session),
     region: regionOf(c.req.raw),
@@ -157,14 +157,18 @@ async function joinTree(
 ): Promise<Response> {
   const key = relayObjectName(topic, subscriber.region)
   const last = lastNodes.get(key)
-  let node = last !== undefined && Date.now() < last.untilMs ? last.node : ROOT
+  const isCached = last !== undefined && Date.now() < last.untilMs
+
+  let node = isCached ? last.node : ROOT
   let redirect: Redirect | undefined
 
   for (;;) {
     const headers = {
       [RELAY_HEADER.subscriber]: encodeURIComponent(JSON.stringify({ ...subscriber, redirect })),
     }
-    const response = await relayOf(c, topic, node).fetch(await socketRequest(c, headers))
+    const relay = getRelay(c, topic, node)
+    const response = await relay.fetch(await socketRequest(c, headers))
+
     const next = response.headers.get(RELAY_HEADER.redirect)
     if (next === null) {
       if (redirect !== undefined) {

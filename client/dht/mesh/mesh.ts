@@ -2,38 +2,25 @@
 // machine, exchanges hellos with connected peers, and verifies records. The DHT queries the mesh
 // alongside the edge, and relies on the mesh alone while no edge is reachable.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { verifyProvided, verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
-import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
-import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
+import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_LOOKUPS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
 import type {
   LookupResult,
+  LookupTarget,
   MeshEffect,
   MeshInput,
-  PublicationKind,
   VerifiedItem,
-  Wanted,
 } from '../../../protocol/dht/mesh/types.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
-import {
-  type DhtAnswer,
-  expiryOf,
-  type Key,
-  type ProvidedHead,
-  type ProvidedKey,
-  refusal,
-  type StoredRecord,
-  type Verified,
-} from '../../../protocol/dht/types.ts'
+import { type DhtAnswer, expiryOf, refusal } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import {
   type FeatureHost,
@@ -44,7 +31,14 @@ import {
 } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
 import type { DhtSource, SourceRequest } from '../queries.ts'
-import { HELLO, type LocalNode, localNode } from './node-id.ts'
+import {
+  providedKeyToItem,
+  recordToItem,
+  toProvidersAnswer,
+  toRecordAnswer,
+  verifyItem,
+} from './items.ts'
+import { HELLO, type LocalNode, loadLocalNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
 /**
@@ -57,54 +51,6 @@ const MESH_PROVIDED_MAX = 16
  * The weekly proof of work takes about a second, or ten seconds on a slow device.
  */
 const MESH_NODE_ID_WAIT_MS = 10_000
-
-// ---- verifying records and providers, and converting them to the machine's items
-
-/** Returns undefined if the bytes are invalid, or belong to another key. */
-async function verifyItem(
-  suite: VerifyingSuite,
-  itemKind: PublicationKind,
-  key: Key,
-  bytes: Uint8Array,
-  nowMs: number,
-): Promise<VerifiedItem | undefined> {
-  if (itemKind === 'record') {
-    const record = await verifyRecord(suite, bytes, key, nowMs)
-    return typeof record === 'string' ? undefined : ofRecord(record, nowMs)
-  }
-
-  const read = readProvidedKey(bytes)
-  if (read === undefined || !equalBytes(read.provided.key, key)) {
-    return undefined
-  }
-
-  const head = await verifyProvidedKey(suite, read.head.bytes, read.provided, nowMs)
-  return typeof head === 'string' ? undefined : ofProvided(head, read.provided)
-}
-
-function ofRecord(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
-  const { bytes } = record
-  if (record.kind === 'value') {
-    const expiresAtMs = nowMs + record.ttlSeconds * 1_000
-    return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
-  }
-
-  const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : expiryOf(record)
-  const { sequence, digest } = record
-  return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
-}
-
-function ofProvided(head: Verified<ProvidedHead>, provided: ProvidedKey): VerifiedItem {
-  return {
-    bytes: encodeProvidedKey(head.bytes, provided),
-    expiresAtMs: expiryOf(head),
-    final: false,
-    // For each key, the entry from a peer's newest provider list wins.
-    sequence: BigInt(head.createdMs),
-    digest: head.id,
-    peer: head.peer,
-  }
-}
 
 export interface MeshStatus {
   /** Number of peers that exchange records with this client. */
@@ -142,9 +88,9 @@ export class Mesh implements DhtSource {
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
   readonly #connected = new Set<PeerId>()
   /** The machine identifies each neighbour by a number, which is never reused. */
-  readonly #numbers = new Map<PeerId, number>()
-  readonly #peers = new Map<number, PeerId>()
-  #lastNumber = 0
+  readonly #neighbourByPeer = new Map<PeerId, number>()
+  readonly #peerByNeighbour = new Map<number, PeerId>()
+  #lastNeighbour = 0
   readonly #lookups = new Map<number, (result: LookupResult) => void>()
   #lastLookup = 0
   #node: LocalNode | undefined
@@ -171,16 +117,12 @@ export class Mesh implements DhtSource {
   async #begin(): Promise<void> {
     const { suite, self, storage, signal } = this.#host
     const { clock } = this.#host.edge
-    const node = await localNode(
-      { hash: suite.hash, peer: self.bytes, storage },
-      clock.dateMs(),
-      signal,
-    )
+    const owner = { hash: suite.hash, peer: self.bytes, storage }
+    const node = await loadLocalNode(owner, clock.dateMs(), signal)
 
     const { canConnect } = getConnectivity(this.#host)
     const discovery = canConnect ? new PeerDiscovery(this.#host, node) : undefined
-    const holder = discovery && (await this.#openHolder(discovery))
-
+    const holder = discovery === undefined ? undefined : await this.#openHolder(discovery)
     if (signal.aborted) {
       return
     }
@@ -195,7 +137,7 @@ export class Mesh implements DhtSource {
     }
 
     for (const peer of this.#connected) {
-      this.#greet(peer, true)
+      this.#sendHello(peer, { wantsAnswer: true })
     }
   }
 
@@ -219,7 +161,7 @@ export class Mesh implements DhtSource {
     this.#discovery?.close()
 
     for (const settle of this.#lookups.values()) {
-      settle(NOTHING)
+      settle(EMPTY_RESULT)
     }
 
     this.#lookups.clear()
@@ -230,8 +172,8 @@ export class Mesh implements DhtSource {
   peerChanged(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connected.add(peer)
-      if (!this.#numbers.has(peer)) {
-        this.#greet(peer, true)
+      if (!this.#neighbourByPeer.has(peer)) {
+        this.#sendHello(peer, { wantsAnswer: true })
       }
     } else {
       this.#connected.delete(peer)
@@ -241,11 +183,11 @@ export class Mesh implements DhtSource {
 
   onMessage(peer: PeerId, bytes: Uint8Array): void {
     if (bytes[0] === MESH_HELLO) {
-      this.#greeted(peer, bytes)
+      this.#onHello(peer, bytes)
       return
     }
 
-    const neighbour = this.#numbers.get(peer)
+    const neighbour = this.#neighbourByPeer.get(peer)
     if (neighbour === undefined) {
       return this.#host.report.dropped('unknown-peer')
     }
@@ -254,18 +196,18 @@ export class Mesh implements DhtSource {
   }
 
   #removeNeighbour(peer: PeerId): void {
-    const neighbour = this.#numbers.get(peer)
+    const neighbour = this.#neighbourByPeer.get(peer)
     if (neighbour === undefined) {
       return
     }
 
-    this.#numbers.delete(peer)
-    this.#peers.delete(neighbour)
+    this.#neighbourByPeer.delete(peer)
+    this.#peerByNeighbour.delete(neighbour)
     this.#runner?.dispatch({ kind: 'unlinked', neighbour })
     this.#discovery?.unlinked(peer)
   }
 
-  #greet(peer: PeerId, wantsAnswer: boolean): void {
+  #sendHello(peer: PeerId, { wantsAnswer }: { readonly wantsAnswer: boolean }): void {
     if (this.#node !== undefined) {
       this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
     }
@@ -275,25 +217,19 @@ export class Mesh implements DhtSource {
    * Sends a message without retrying. If the message is lost, the machine tries another neighbour.
    */
   #send(peer: PeerId, bytes: Uint8Array): void {
-    // The machine times out a request that gets no answer.
     this.#host.peers.send(peer, bytes).catch(() => {})
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
-  async #greeted(peer: PeerId, bytes: Uint8Array): Promise<void> {
+  async #onHello(peer: PeerId, bytes: Uint8Array): Promise<void> {
     const hello = t.tryDecode(HELLO, bytes)
     if (hello === undefined) {
       return this.#host.report.dropped('malformed')
     }
 
     const { suite, signal } = this.#host
-    const node = await checkNode(
-      suite.hash,
-      parsePeerId(peer),
-      hello.claim,
-      this.#host.edge.clock.dateMs(),
-    )
-
+    const dateMs = this.#host.edge.clock.dateMs()
+    const node = await verifyNodeClaim(suite.hash, parsePeerId(peer), hello.claim, dateMs)
     if (node === undefined) {
       return this.#host.report.dropped('unverified')
     }
@@ -309,14 +245,16 @@ export class Mesh implements DhtSource {
     }
 
     if (hello.wantsAnswer) {
-      this.#greet(peer, false)
+      this.#sendHello(peer, { wantsAnswer: false })
     }
 
     // A second greeting means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
-    const neighbour = ++this.#lastNumber
-    this.#numbers.set(peer, neighbour)
-    this.#peers.set(neighbour, peer)
+
+    const neighbour = ++this.#lastNeighbour
+    this.#neighbourByPeer.set(peer, neighbour)
+    this.#peerByNeighbour.set(neighbour, peer)
+
     this.#runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
     this.#discovery?.linked(peer, node)
   }
@@ -333,22 +271,26 @@ export class Mesh implements DhtSource {
     }
 
     switch (request.kind) {
-      case 'get':
-        return recordOf(await this.#find('value', request.key, signal, isThorough))
-      case 'providers':
-        return providersOf(
-          await this.#find('providers', request.key, signal, isThorough),
-          request.limit,
-        )
+      case 'get': {
+        const result = await this.#find('value', request.key, signal, isThorough)
+        return toRecordAnswer(result)
+      }
+
+      case 'providers': {
+        const result = await this.#find('providers', request.key, signal, isThorough)
+        return toProvidersAnswer(result, request.limit)
+      }
+
       case 'put':
         return this.#put(request.key, request.record, signal)
+
       case 'provide':
         return this.#provide(request.announcement, signal)
     }
   }
 
   #find(
-    wanted: Wanted,
+    wanted: LookupTarget,
     key: Uint8Array,
     signal: AbortSignal,
     thorough: boolean,
@@ -357,10 +299,11 @@ export class Mesh implements DhtSource {
   }
 
   async #lookUp(
-    inputOf: (lookup: number) => MeshInput,
+    createInput: (lookup: number) => MeshInput,
     signal: AbortSignal,
   ): Promise<LookupResult> {
     signal.throwIfAborted()
+
     const lookup = ++this.#lastLookup
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
@@ -368,7 +311,7 @@ export class Mesh implements DhtSource {
     try {
       // The machine throws if too many lookups are running. The `finally` block must then remove
       // the entry too.
-      this.#runner?.dispatch(inputOf(lookup))
+      this.#runner?.dispatch(createInput(lookup))
       return await orAborted(promise, signal)
     } finally {
       if (this.#lookups.delete(lookup)) {
@@ -387,8 +330,9 @@ export class Mesh implements DhtSource {
       return refusal(record)
     }
 
-    const item = ofRecord(record, dateMs)
-    if (!(await this.#storeAndRepublish('record', key, item, signal))) {
+    const item = recordToItem(record, dateMs)
+    const isStored = await this.#storeAndRepublish('record', key, item, signal)
+    if (!isStored) {
       return refusal('busy')
     }
 
@@ -400,11 +344,8 @@ export class Mesh implements DhtSource {
    * refused here and stored only at the edge.
    */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const list = await verifyProvided(
-      this.#host.suite,
-      announcement,
-      this.#host.edge.clock.dateMs(),
-    )
+    const dateMs = this.#host.edge.clock.dateMs()
+    const list = await verifyProvided(this.#host.suite, announcement, dateMs)
     if (typeof list === 'string') {
       return refusal(list)
     }
@@ -415,7 +356,12 @@ export class Mesh implements DhtSource {
 
     const stored = await Promise.all(
       list.keys.map((provided) =>
-        this.#storeAndRepublish('provided', provided.key, ofProvided(list.head, provided), signal),
+        this.#storeAndRepublish(
+          'provided',
+          provided.key,
+          providedKeyToItem(list.head, provided),
+          signal,
+        ),
       ),
     )
 
@@ -461,72 +407,49 @@ export class Mesh implements DhtSource {
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const peer = this.#peers.get(effect.neighbour)
-        return peer === undefined ? undefined : this.#send(peer, effect.bytes)
+        const peer = this.#peerByNeighbour.get(effect.neighbour)
+        if (peer !== undefined) {
+          this.#send(peer, effect.bytes)
+        }
+        return
       }
+
       case 'verify':
         this.#verify(effect)
         return
+
       case 'done': {
         const settle = this.#lookups.get(effect.lookup)
         this.#lookups.delete(effect.lookup)
         return settle?.(effect.result)
       }
+
       case 'drop':
         return this.#host.report.dropped(effect.reason)
+
       case 'wanted':
         return this.#discovery?.wanted(effect.buckets)
+
       case 'spare': {
-        const peer = this.#peers.get(effect.neighbour)
-        return peer === undefined ? undefined : this.#discovery?.release(peer)
+        const peer = this.#peerByNeighbour.get(effect.neighbour)
+        if (peer !== undefined) {
+          this.#discovery?.release(peer)
+        }
+        return
       }
+
       case 'found':
         return // The `done` effect delivers the same item in its result.
     }
   }
 
-  async #verify({
-    task,
-    itemKind,
-    key,
-    bytes,
-  }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
-    const item = await verifyItem(
-      this.#host.suite,
-      itemKind,
-      key,
-      bytes,
-      this.#host.edge.clock.dateMs(),
-    )
+  async #verify(effect: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
+    const { task, itemKind, key, bytes } = effect
+    const dateMs = this.#host.edge.clock.dateMs()
+    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, dateMs)
+
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }
 
-const NOTHING: LookupResult = { items: [], nodes: [], copies: 0, hops: 0, paths: 0 }
-
-function recordOf({ items: [best] }: LookupResult): DhtAnswer {
-  if (best === undefined) {
-    return { kind: 'nothing' }
-  }
-
-  return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
-}
-
-/**
- * Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because
- * each has signed its own list.
- */
-function providersOf({ items }: LookupResult, limit: number): DhtAnswer {
-  const heads: Uint8Array[] = []
-  const providers = items.slice(0, limit).flatMap(({ bytes, expiresAtMs, peer }) => {
-    const read = readProvidedKey(bytes)
-    if (read === undefined || peer === undefined) {
-      return []
-    }
-
-    const { index, path } = read.provided
-    return [{ peer, head: heads.push(read.head.bytes) - 1, index, path, expiresAtMs }]
-  })
-
-  return { kind: 'providers', heads, providers }
-}
+const EMPTY_RESULT: LookupResult = { items: [], nodes: [], copies: 0, hops: 0, paths: 0 }

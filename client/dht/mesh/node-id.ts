@@ -3,7 +3,12 @@
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { checkNode, eraOf, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import {
+  eraAt,
+  nodeId,
+  nodePuzzle,
+  verifyNodeClaim,
+} from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
 import {
   NODE_PROOF_OF_WORK_BYTES,
@@ -35,7 +40,7 @@ export interface NodeOwner {
  * Returns this client's node id. Generating one takes about a second if there is no stored claim
  * for the current week.
  */
-export async function localNode(
+export async function loadLocalNode(
   { hash, peer, storage }: NodeOwner,
   dateMs: number,
   signal: AbortSignal,
@@ -43,15 +48,16 @@ export async function localNode(
   // Storage is only a cache here, so a failure just means repeating the proof of work.
   const stored = await storage.get(STORED_AS).catch(() => undefined)
   const cached = stored && t.tryDecode(CLAIM, stored)
-  if (cached?.era === eraOf(dateMs)) {
-    const id = await checkNode(hash, peer, cached, dateMs)
+  if (cached?.era === eraAt(dateMs)) {
+    const id = await verifyNodeClaim(hash, peer, cached, dateMs)
     if (id !== undefined) {
       return { id, claim: cached }
     }
   }
 
-  const era = eraOf(dateMs)
-  const proofOfWork = await solve(await nodePuzzle(hash, peer, era), { signal })
+  const era = eraAt(dateMs)
+  const puzzle = await nodePuzzle(hash, peer, era)
+  const proofOfWork = await solve(puzzle, { signal })
   const claim = { era, proofOfWork }
   await storage.commit(new Map([[STORED_AS, t.encode(CLAIM, claim)]])).catch(() => {})
 

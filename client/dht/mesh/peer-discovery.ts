@@ -4,14 +4,14 @@
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import {
-  type Bits,
   type DiscoveryEffect,
   type DiscoveryInput,
   DiscoveryMachine,
   neighbourhoodRoom,
 } from '../../../protocol/dht/mesh/discovery/machine.ts'
+import type { Bits } from '../../../protocol/dht/mesh/discovery/room-view.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
   type Endpoint,
@@ -37,7 +37,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, Meeting>()
   /** The connections whose links the mesh is keeping open. */
-  readonly #held = new Map<PeerId, { readonly endpoint: Endpoint; isGreeted: boolean }>()
+  readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; isGreeted: boolean }>()
   #holder: Holder | undefined
 
   constructor(host: FeatureHost, node: LocalNode) {
@@ -48,7 +48,9 @@ export class PeerDiscovery implements HolderListener {
       random: Math.random,
       hasCapacity: () => this.#holder?.hasCapacity === true,
       isBackingOff: (peer) =>
-        this.#endpointsOf(peer as PeerId).some((endpoint) => this.#holder?.isBackingOff(endpoint)),
+        this.#findEndpoints(peer as PeerId).some((endpoint) =>
+          this.#holder?.isBackingOff(endpoint),
+        ),
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -73,9 +75,9 @@ export class PeerDiscovery implements HolderListener {
    * connection or is establishing one.
    */
   linked(peer: PeerId, node: Uint8Array): void {
-    const link = getLinks(this.#host).find(this.#held.get(peer)?.endpoint ?? peer)
+    const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
-      this.#held.set(peer, { endpoint: link.endpoint, isGreeted: true })
+      this.#heldLinks.set(peer, { endpoint: link.endpoint, isGreeted: true })
       this.#holder?.hold(link.endpoint)
     }
 
@@ -88,8 +90,8 @@ export class PeerDiscovery implements HolderListener {
 
   /** Releases the link to a peer that the mesh does not need. */
   release(peer: PeerId): void {
-    const held = this.#held.get(peer)
-    this.#held.delete(peer)
+    const held = this.#heldLinks.get(peer)
+    this.#heldLinks.delete(peer)
 
     if (held !== undefined) {
       this.#holder?.release(held.endpoint, { avoid: true })
@@ -99,15 +101,17 @@ export class PeerDiscovery implements HolderListener {
   }
 
   changed({ id }: Endpoint, state: 'up' | 'suspected' | 'failed'): void {
-    const held = this.#held.get(id)
+    const held = this.#heldLinks.get(id)
     if (state === 'failed') {
-      this.#held.delete(id)
+      this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
     } else if (held?.isGreeted === false) {
-      setAlarm(
-        nowMs() + DISCOVERY_GREETING_MS,
-        () => this.#held.get(id) === held && this.release(id),
-      )
+      setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => {
+        const isStillWaiting = this.#heldLinks.get(id) === held
+        if (isStillWaiting) {
+          this.release(id)
+        }
+      })
     }
   }
 
@@ -132,7 +136,7 @@ export class PeerDiscovery implements HolderListener {
       case 'leave':
         return this.#leave(effect.room)
       case 'setMarker':
-        return this.#rooms.get(effect.room)?.describe(this.#presence(effect.isMarker))
+        return this.#rooms.get(effect.room)?.describe(this.#encodePresence(effect.isMarker))
       case 'connect':
         return this.#connect(effect.room, effect.peer as PeerId)
     }
@@ -144,21 +148,21 @@ export class PeerDiscovery implements HolderListener {
       return this.#runner.dispatch({ kind: 'failed', peer })
     }
 
-    this.#held.set(peer, { endpoint, isGreeted: false })
+    this.#heldLinks.set(peer, { endpoint, isGreeted: false })
     this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
   }
 
-  #endpointsOf(peer: PeerId): readonly Endpoint[] {
+  #findEndpoints(peer: PeerId): readonly Endpoint[] {
     return [...this.#rooms.values()].flatMap((room) => room.endpointOf(peer) ?? [])
   }
 
-  #presence(isMarker: boolean): Uint8Array {
+  #encodePresence(isMarker: boolean): Uint8Array {
     return t.encode(PRESENCE, { isMarker, claim: this.#node.claim })
   }
 
   #join(bits: Bits): void {
     const room: Meeting = meet(this.#host, neighbourhoodRoom(bits), {
-      metadata: this.#presence(false),
+      metadata: this.#encodePresence(false),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
@@ -186,28 +190,25 @@ export class PeerDiscovery implements HolderListener {
    * room.
    */
   async #accept(bits: Bits, room: Meeting, member: KnownMember): Promise<boolean> {
-    const { suite } = this.#host
-    const { clock } = this.#host.edge
-    const { dropped } = this.#host.report
-    const presence = t.tryDecode(PRESENCE, member.metadata)
-    const node =
-      presence &&
-      (await checkNode(suite.hash, member.peer, presence.claim, clock.dateMs()).catch(
-        () => undefined,
-      ))
+    const { suite, edge, report } = this.#host
 
-    if (presence === undefined || node === undefined) {
-      dropped('unverified')
+    const presence = t.tryDecode(PRESENCE, member.metadata)
+    if (presence === undefined) {
+      report.dropped('unverified')
       return false
     }
 
-    const { isMarker } = presence
+    const checking = verifyNodeClaim(suite.hash, member.peer, presence.claim, edge.clock.dateMs())
+    const node = await checking.catch(() => undefined)
+    if (node === undefined) {
+      report.dropped('unverified')
+      return false
+    }
+
+    // The member may have left during the check.
     if (room.has(member)) {
-      this.#runner.dispatch({
-        kind: 'seen',
-        room: bits,
-        member: { peer: member.id, node, isMarker },
-      })
+      const seen = { peer: member.id, node, isMarker: presence.isMarker }
+      this.#runner.dispatch({ kind: 'seen', room: bits, member: seen })
     }
 
     return true

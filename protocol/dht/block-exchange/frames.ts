@@ -39,7 +39,7 @@ export function isHashCode(code: number): code is HashCode {
 }
 
 /** Returns the block's name as a string that can be used as a map key. */
-export function blockText({ code, digest }: BlockName): string {
+export function blockId({ code, digest }: BlockName): string {
   return `${code.toString(16)}${toBase64url(digest)}`
 }
 
@@ -64,11 +64,11 @@ export type FrameProblem = 'malformed' | 'too-large'
  * Returns a function that takes the next chunk of a stream and returns the frames that the chunk
  * completes. Once that function has returned a `FrameProblem`, it must not be called again.
  */
-function frameReader<Frame>(
-  lengthOf: (header: Uint8Array) => number | undefined,
+function createFrameReader<Frame>(
+  readLength: (header: Uint8Array) => number | undefined,
   decode: (frame: Uint8Array) => Frame,
 ) {
-  const splitter = new FrameSplitter(BLOCK_HEAD_BYTES, lengthOf)
+  const splitter = new FrameSplitter(BLOCK_HEAD_BYTES, readLength)
   return (chunk: Uint8Array): readonly Frame[] | FrameProblem => {
     try {
       return Array.from(splitter.push(chunk), decode)
@@ -86,12 +86,14 @@ function frameReader<Frame>(
   }
 }
 
-export const wantReader = () =>
-  frameReader<BlockName>(wantLength, (frame) => ({
+export function createWantReader() {
+  return createFrameReader<BlockName>(wantLength, (frame) => ({
     code: frame[1] as HashCode,
     digest: frame.subarray(2),
   }))
+}
 
+/** Returns the length of the frame, or undefined if more of its header is needed. */
 function wantLength([kind, code]: Uint8Array): number | undefined {
   if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) {
     badValue()
@@ -100,12 +102,15 @@ function wantLength([kind, code]: Uint8Array): number | undefined {
   return code === undefined ? undefined : WANT_BYTES
 }
 
-export const answerReader = () =>
-  frameReader<BlockAnswer>(answerLength, (frame) =>
-    frame[0] === KIND.missing
-      ? { kind: 'missing' }
-      : { kind: 'block', bytes: frame.subarray(BLOCK_HEAD_BYTES) },
-  )
+export function createAnswerReader() {
+  return createFrameReader<BlockAnswer>(answerLength, (frame) => {
+    if (frame[0] === KIND.missing) {
+      return { kind: 'missing' }
+    }
+
+    return { kind: 'block', bytes: frame.subarray(BLOCK_HEAD_BYTES) }
+  })
+}
 
 function answerLength(header: Uint8Array): number | undefined {
   if (header[0] === KIND.missing) {

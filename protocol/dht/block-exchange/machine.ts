@@ -91,8 +91,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
-  #searched = false
-  #searching = false
+  #hasSearched = false
+  #hasStartedSearch = false
   #effects: ExchangeEffect[] = []
   #wakeAtMs = NEVER
 
@@ -106,7 +106,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
     // Progress on a stream only postpones its stall timeout, so no request has to be reassigned.
     if (input.kind !== 'progress') {
-      this.#settle(nowMs)
+      this.#assignRequests(nowMs)
     }
 
     this.#wakeAtMs = this.#nextWake()
@@ -119,9 +119,9 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         this.#wanted.add(input.block)
         return
       case 'provider':
-        return this.#add(input.peer)
+        return this.#addProvider(input.peer)
       case 'searched':
-        this.#searched = true
+        this.#hasSearched = true
         return
       case 'wake':
         return this.#closeStalled(nowMs)
@@ -136,7 +136,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
     switch (input.kind) {
       case 'received':
-        return this.#received(provider, input.block)
+        return this.#onBlock(provider, input.block)
 
       case 'missing':
         if (provider.requested.delete(input.block)) {
@@ -145,7 +145,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         return
 
       case 'lost':
-        return provider.state === 'open' ? this.#backOff(provider, nowMs) : undefined
+        if (provider.state === 'open') {
+          this.#backOff(provider, nowMs)
+        }
+        return
 
       case 'misbehaved':
         this.#emit({ kind: 'drop', reason: input.reason })
@@ -160,7 +163,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   }
 
   /** Accepts a verified block, even if its sender has disconnected in the meantime. */
-  #received(provider: Provider, block: string): void {
+  #onBlock(provider: Provider, block: string): void {
     provider.requested.delete(block)
     provider.failures = 0
 
@@ -169,7 +172,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     }
   }
 
-  #add(peer: string): void {
+  #addProvider(peer: string): void {
     if (this.#providers.has(peer) || this.#providers.size >= EXCHANGE_PEERS_MAX) {
       return
     }
@@ -203,16 +206,19 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     provider.retryAtMs = nowMs + backoffMs(provider.failures - 1, EXCHANGE_RETRY_MS, NEVER)
   }
 
-  #settle(nowMs: number): void {
+  #assignRequests(nowMs: number): void {
     for (const provider of this.#providers.values()) {
       this.#open(provider, nowMs)
     }
 
     // Hand out requests round-robin, so that the first peer does not get all of them.
-    for (let hasSent = true; hasSent; ) {
+    let hasSent = true
+    while (hasSent) {
       hasSent = false
       for (const provider of this.#providers.values()) {
-        hasSent = this.#requestOne(provider, nowMs) || hasSent
+        if (this.#requestOne(provider, nowMs)) {
+          hasSent = true
+        }
       }
     }
 
@@ -242,7 +248,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       return false
     }
 
-    const block = this.#nextFor(provider, nowMs)
+    const block = this.#chooseBlock(provider, nowMs)
     if (block === undefined) {
       return false
     }
@@ -256,8 +262,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return true
   }
 
-  #nextFor(provider: Provider, nowMs: number): string | undefined {
-    let late: string | undefined
+  #chooseBlock(provider: Provider, nowMs: number): string | undefined {
+    let overdue: string | undefined
     for (const block of this.#wanted) {
       if (provider.requested.has(block) || provider.missing.has(block)) {
         continue
@@ -271,16 +277,13 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       // A block that is already requested from one peer is requested a second time only from an
       // idle peer.
       const [sinceMs = NEVER] = others
-      if (
-        others.length === 1 &&
-        provider.requested.size === 0 &&
-        nowMs >= sinceMs + EXCHANGE_STEAL_MS
-      ) {
-        late ??= block
+      const isOverdue = others.length === 1 && nowMs >= sinceMs + EXCHANGE_STEAL_MS
+      if (isOverdue && isIdle(provider)) {
+        overdue ??= block
       }
     }
 
-    return late
+    return overdue
   }
 
   #requestTimes(block: string): readonly number[] {
@@ -289,36 +292,35 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   /** Fails the blocks that no known peer can supply, after searching once for more providers. */
   #failUnavailable(): void {
-    if (this.#searching && !this.#searched) {
+    if (this.#hasStartedSearch && !this.#hasSearched) {
       return
     }
 
-    const left = [...this.#providers.values()].filter(({ state }) => state !== 'dropped')
+    const usable = [...this.#providers.values()].filter(({ state }) => state !== 'dropped')
     for (const block of this.#wanted) {
-      if (left.some(({ missing }) => !missing.has(block))) {
+      const mayBeAvailable = usable.some(({ missing }) => !missing.has(block))
+      if (mayBeAvailable) {
         continue
       }
 
-      if (!this.#searched) {
-        this.#searching = true
+      if (!this.#hasSearched) {
+        this.#hasStartedSearch = true
         return this.#emit({ kind: 'search' })
       }
 
       this.#wanted.delete(block)
-      this.#emit({ kind: 'failed', block, why: left.length > 0 ? 'missing' : 'unreachable' })
+      this.#emit({ kind: 'failed', block, why: usable.length > 0 ? 'missing' : 'unreachable' })
     }
   }
 
   #nextWake(): number {
-    let atMs = NEVER
     if (this.#wanted.size === 0) {
-      return atMs
+      return NEVER
     }
 
-    const idle = [...this.#providers.values()].some(
-      ({ state, requested }) => state === 'open' && requested.size === 0,
-    )
+    const hasIdleProvider = [...this.#providers.values()].some(isIdle)
 
+    let atMs = NEVER
     for (const provider of this.#providers.values()) {
       if (provider.state === 'backing-off') {
         atMs = Math.min(atMs, provider.retryAtMs)
@@ -326,8 +328,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
       atMs = Math.min(atMs, stalledAtMs(provider))
 
-      const [oldestMs] = provider.requested.values()
-      if (idle && oldestMs !== undefined) {
+      if (hasIdleProvider && provider.requested.size > 0) {
         atMs = Math.min(atMs, this.#stealAtMs(provider))
       }
     }
@@ -341,11 +342,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    */
   #stealAtMs({ requested }: Provider): number {
     for (const [block, sinceMs] of requested) {
-      const free = [...this.#providers.values()].some(
-        (other) =>
-          other.state === 'open' && other.requested.size === 0 && !other.missing.has(block),
+      const canIdlePeerHelp = [...this.#providers.values()].some(
+        (other) => isIdle(other) && !other.missing.has(block),
       )
-      if (free && this.#wanted.has(block) && this.#requestTimes(block).length === 1) {
+      if (canIdlePeerHelp && this.#wanted.has(block) && this.#requestTimes(block).length === 1) {
         return sinceMs + EXCHANGE_STEAL_MS
       }
     }
@@ -356,6 +356,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   #emit(effect: ExchangeEffect): void {
     this.#effects.push(effect)
   }
+}
+
+function isIdle({ state, requested }: Provider): boolean {
+  return state === 'open' && requested.size === 0
 }
 
 /**

@@ -5,7 +5,11 @@ import type { Hash } from '../../core/crypto/suite.ts'
 import { encodeValue } from '../records/record.ts'
 import { type HashCode, SHA2_256, type ValueRecord, type Verified } from '../types.ts'
 
-export async function digestOf(hash: Hash, code: HashCode, value: Uint8Array): Promise<Uint8Array> {
+export async function computeDigest(
+  hash: Hash,
+  code: HashCode,
+  value: Uint8Array,
+): Promise<Uint8Array> {
   if (code === SHA2_256) {
     return hash.sha256(value)
   }
@@ -26,6 +30,6 @@ export async function makeValue(
   { value, ttlSeconds, code = SHA2_256 }: NewValue,
 ): Promise<Verified<ValueRecord>> {
   const bytes = encodeValue({ code, ttlSeconds, value })
-  const key = await digestOf(hash, code, value)
+  const key = await computeDigest(hash, code, value)
   return { kind: 'value', key, ttlSeconds, bytes } as Verified<ValueRecord>
 }

@@ -14,7 +14,8 @@ import { concat, equalBytes } from '../../core/base/bytes.ts'
 
 const HASH_BYTES = 32
 const BLOCK_BYTES = 64
-const [LEAF, NODE] = [0, 1]
+const LEAF = 0
+const NODE = 1
 
 // Hashing is synchronous, so all calls can share these buffers.
 const input = new Uint8Array(2 * BLOCK_BYTES)
@@ -23,10 +24,10 @@ const state = new Int32Array(HASH_BYTES / 4)
 let sha256: Sha256Block | undefined
 
 /** Returns SHA-256(LEAF ‖ left) for a leaf, and SHA-256(NODE ‖ left ‖ right) for an inner node. */
-function hashOf(left: Uint8Array, right?: Uint8Array): Uint8Array {
-  const [length, padded] = right
-    ? [1 + 2 * HASH_BYTES, 2 * BLOCK_BYTES]
-    : [1 + HASH_BYTES, BLOCK_BYTES]
+function hashNode(left: Uint8Array, right?: Uint8Array): Uint8Array {
+  const length = right ? 1 + 2 * HASH_BYTES : 1 + HASH_BYTES
+  const padded = right ? 2 * BLOCK_BYTES : BLOCK_BYTES
+
   input.fill(0)
   input[0] = right ? NODE : LEAF
   input.set(left, 1)
@@ -38,14 +39,14 @@ function hashOf(left: Uint8Array, right?: Uint8Array): Uint8Array {
   // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
   input[length] = 0x80
   view.setUint32(padded - 4, 8 * length)
-  sha256 ??= sha256Block()
 
-  for (let at = 0; at < padded; at += BLOCK_BYTES) {
+  sha256 ??= sha256Block()
+  for (let offset = 0; offset < padded; offset += BLOCK_BYTES) {
     for (let i = 0; i < BLOCK_BYTES / 4; i++) {
-      sha256.w[i] = view.getInt32(at + 4 * i)
+      sha256.w[i] = view.getInt32(offset + 4 * i)
     }
 
-    sha256.compress(at === 0 ? sha256.initial : state, state)
+    sha256.compress(offset === 0 ? sha256.initial : state, state)
   }
 
   for (let i = 0; i < state.length; i++) {
@@ -62,28 +63,36 @@ export interface Tree {
 }
 
 /** Builds the tree over one or more 32-byte keys. */
-export function treeOf(keys: readonly Uint8Array[]): Tree {
+export function buildMerkleTree(keys: readonly Uint8Array[]): Tree {
   if (keys.length === 0) {
     throw new RangeError('a tree needs at least one leaf')
   }
 
-  let level = keys.map((key) => hashOf(key))
+  let level = keys.map((key) => hashNode(key))
   const levels = [level]
 
   while (level.length > 1) {
     const above: Uint8Array[] = []
     for (let i = 0; i < level.length; i += 2) {
-      const [left, right] = [level[i] as Uint8Array, level[i + 1]]
-      above.push(right === undefined ? left : hashOf(left, right))
+      const left = level[i] as Uint8Array
+      const right = level[i + 1]
+      above.push(right === undefined ? left : hashNode(left, right))
     }
 
     level = above
     levels.push(level)
   }
 
-  const path = (index: number) =>
-    concat(levels.flatMap((nodes, height) => nodes[(index >> height) ^ 1] ?? []))
+  const path = (index: number) => {
+    const siblings = levels.flatMap((nodes, height) => nodes[siblingIndex(index >> height)] ?? [])
+    return concat(siblings)
+  }
+
   return { root: level[0] as Uint8Array, path }
+}
+
+function siblingIndex(index: number): number {
+  return index ^ 1
 }
 
 /** Returns true if `path` proves that the key is at this index in a tree of `count` keys. */
@@ -97,23 +106,24 @@ export function isInTree(
     return false
   }
 
-  let node = hashOf(key)
-  let at = 0
+  let node = hashNode(key)
+  let offset = 0
 
   for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {
-    if ((position ^ 1) >= width) {
+    const hasSibling = siblingIndex(position) < width
+    if (!hasSibling) {
       continue
     }
 
-    const sibling = path.subarray(at, at + HASH_BYTES)
-    at += HASH_BYTES
+    const sibling = path.subarray(offset, offset + HASH_BYTES)
+    offset += HASH_BYTES
 
     if (sibling.length < HASH_BYTES) {
       return false
     }
 
-    node = position % 2 === 1 ? hashOf(sibling, node) : hashOf(node, sibling)
+    node = position % 2 === 1 ? hashNode(sibling, node) : hashNode(node, sibling)
   }
 
-  return at === path.length && equalBytes(node, root)
+  return offset === path.length && equalBytes(node, root)
 }

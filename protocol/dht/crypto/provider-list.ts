@@ -10,16 +10,16 @@ import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
   encodeHead,
   encodeList,
+  type ParsedHead,
   PROVIDED_HEAD_BYTES_MAX,
   PROVIDED_LIST_BYTES_MAX,
-  type ReadHead,
   readProvidedHead,
   readProvidedList,
   signedBytesOfList,
 } from '../records/provider-list.ts'
 import type { DhtRefusal, ProvidedHead, ProvidedKey, Verified } from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
-import { isInTree, treeOf } from './merkle-tree.ts'
+import { buildMerkleTree, isInTree } from './merkle-tree.ts'
 import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'
 
 /** A list's head, including the fields needed to check that a key belongs to the list. */
@@ -42,7 +42,7 @@ export interface ProviderListOptions {
 export async function signProvided(
   { key }: Identity,
   keys: readonly Uint8Array[],
-  providing: ProviderListOptions,
+  options: ProviderListOptions,
 ): Promise<Uint8Array> {
   const sorted = [...keys].sort(compareBytes)
   if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX) {
@@ -55,17 +55,21 @@ export async function signProvided(
     throw new RangeError(`each key must be ${SIZES.hash} bytes`)
   }
 
-  if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0)) {
+  const hasDuplicates = sorted.some(
+    (current, index) => index > 0 && compareBytes(sorted[index - 1] as Uint8Array, current) === 0,
+  )
+  if (hasDuplicates) {
     throw new RangeError('the provided keys must be distinct')
   }
 
-  if (!isValidTtl('provided', providing.ttlSeconds)) {
+  if (!isValidTtl('provided', options.ttlSeconds)) {
     throw new RangeError('the lifetime of the provider list is out of range')
   }
 
-  const { root } = treeOf(sorted)
-  const covered = signedBytesOfList({ ...providing, count: sorted.length, root }, key.publicKey)
-  const head = encodeHead(covered, await key.sign(SIGN_LIST, covered))
+  const { root } = buildMerkleTree(sorted)
+  const covered = signedBytesOfList({ ...options, count: sorted.length, root }, key.publicKey)
+  const signature = await key.sign(SIGN_LIST, covered)
+  const head = encodeHead(covered, signature)
 
   return encodeList(head, sorted)
 }
@@ -94,12 +98,12 @@ export async function verifyProvided(
     return 'malformed'
   }
 
-  const head = await proveHead(suite, list.head, nowMs)
+  const head = await verifyParsedHead(suite, list.head, nowMs)
   if (typeof head === 'string') {
     return head
   }
 
-  const tree = treeOf(list.keys)
+  const tree = buildMerkleTree(list.keys)
   if (!equalBytes(tree.root, head.root)) {
     return 'wrong-key'
   }
@@ -121,7 +125,7 @@ export async function verifyProvidedHead(
   }
 
   const head = readProvidedHead(bytes)
-  return head === undefined ? 'malformed' : proveHead(suite, head, nowMs)
+  return head === undefined ? 'malformed' : verifyParsedHead(suite, head, nowMs)
 }
 
 export function isProvided(
@@ -145,9 +149,9 @@ export async function verifyProvidedKey(
   return isProvided(verified, provided) ? verified : 'wrong-key'
 }
 
-async function proveHead(
+async function verifyParsedHead(
   { hash, signatures }: VerifyingSuite,
-  { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ReadHead,
+  { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ParsedHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
   if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) {
@@ -158,7 +162,8 @@ async function proveHead(
     return 'wrong-signature'
   }
 
-  const [peer, id] = [await peerIdOf(hash, publicKey), await hash.sha256(bytes)]
+  const peer = await peerIdOf(hash, publicKey)
+  const id = await hash.sha256(bytes)
 
   // The bytes are copied, because their original buffer also holds up to 1,024 keys.
   const head = {

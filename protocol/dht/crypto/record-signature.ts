@@ -10,7 +10,7 @@ import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { readRecord, recordBytesMax } from '../records/record.ts'
 import { encodeSigned, type SignedTerms, signedBytesOfRecord } from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
-import { digestOf } from './digest.ts'
+import { computeDigest } from './digest.ts'
 import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
 
 // ---- keys of names (a value's key is its digest, and an announcement's key is the PeerId)
@@ -73,8 +73,10 @@ export async function signRecord(
   }
 
   const covered = signedBytesOfRecord(terms, key.publicKey)
-  const bytes = encodeSigned(covered, await key.sign(SIGN_RECORD, covered))
-  return (await signedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
+  const signature = await key.sign(SIGN_RECORD, covered)
+  const bytes = encodeSigned(covered, signature)
+
+  return (await toSignedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
 }
 
 /** Fully verifies a record that is claimed to belong to `key`. */
@@ -89,54 +91,57 @@ export async function verifyRecord(
     return 'too-large'
   }
 
-  const read = key.length === SIZES.hash ? readRecord(bytes) : undefined
-  if (read === undefined) {
+  const parsed = key.length === SIZES.hash ? readRecord(bytes) : undefined
+  if (parsed === undefined) {
     return 'malformed'
   }
 
   // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
   // /routing/v1/ipns.
-  if (read.kind === 'ipns') {
-    return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
+  if (parsed.kind === 'ipns') {
+    const expectedKey = await ipnsKey(hash, parsed.name)
+    return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'
   }
 
-  if (read.kind === 'value') {
-    const { code, ttlSeconds, value } = read
+  if (parsed.kind === 'value') {
+    const { code, ttlSeconds, value } = parsed
     if (!isValidTtl('value', ttlSeconds)) {
       return 'expired'
     }
 
-    if (!equalBytes(await digestOf(hash, code, value), key)) {
+    const digest = await computeDigest(hash, code, value)
+    if (!equalBytes(digest, key)) {
       return 'wrong-key'
     }
 
     return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
   }
 
-  if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined) {
+  if (parsed.kind === 'announcement' && tryDecodeAnnouncement(parsed.value) === undefined) {
     return 'malformed'
   }
 
-  if (!isCurrent(read.kind, read, nowMs)) {
+  if (!isCurrent(parsed.kind, parsed, nowMs)) {
     return 'expired'
   }
 
-  const record = await signedRecord(hash, await peerIdOf(hash, read.publicKey), read, bytes)
+  const signer = await peerIdOf(hash, parsed.publicKey)
+  const record = await toSignedRecord(hash, signer, parsed, bytes)
   if (!equalBytes(record.key, key)) {
     return 'wrong-key'
   }
 
   const isSigned = await signatures.verify(
-    read.publicKey,
+    parsed.publicKey,
     SIGN_RECORD,
-    read.covered,
-    read.signature,
+    parsed.covered,
+    parsed.signature,
   )
 
   return isSigned ? (record as Verified<StoredRecord>) : 'wrong-signature'
 }
 
-async function signedRecord(
+async function toSignedRecord(
   hash: Hash,
   peer: Uint8Array,
   { kind, sequence, createdMs, ttlSeconds, salt }: SignedTerms,

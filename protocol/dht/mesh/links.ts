@@ -69,6 +69,7 @@ export class MeshLinks {
   }
 
   unlinked(neighbour: Neighbour, nowMs: number): void {
+    // The peer may have been waiting to replace a neighbour.
     const pings = [...this.#pings]
     for (const [, ping] of pings) {
       if (ping.candidate?.neighbour === neighbour) {
@@ -80,6 +81,7 @@ export class MeshLinks {
       return
     }
 
+    // A peer that was waiting to replace this neighbour can do so at once.
     for (const [token, { entry, candidate }] of pings) {
       if (entry.neighbour !== neighbour) {
         continue
@@ -95,6 +97,7 @@ export class MeshLinks {
     this.#scheduleRefresh(nowMs)
   }
 
+  /** Returns false if the pong answers no ping that we sent to this neighbour. */
   pong(entry: RoutingEntry, token: number, nowMs: number): boolean {
     const ping = this.#pings.get(token)
     if (ping?.entry.neighbour !== entry.neighbour) {
@@ -102,6 +105,7 @@ export class MeshLinks {
     }
 
     this.#pings.delete(token)
+
     const roundTripMs = nowMs - ping.sentAtMs
     entry.roundTripMs =
       entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
@@ -125,6 +129,11 @@ export class MeshLinks {
   }
 
   onWake(nowMs: number): void {
+    this.#expirePings(nowMs)
+    this.#refreshIfDue(nowMs)
+  }
+
+  #expirePings(nowMs: number): void {
     const overdue = [...this.#pings].filter(([, { sentAtMs }]) => sentAtMs + MESH_PONG_MS <= nowMs)
     for (const [token] of overdue) {
       this.#pings.delete(token)
@@ -145,7 +154,9 @@ export class MeshLinks {
       this.neighbours.remove(entry.neighbour)
       this.#add(candidate, nowMs)
     }
+  }
 
+  #refreshIfDue(nowMs: number): void {
     if (this.#refreshAtMs > nowMs) {
       return
     }

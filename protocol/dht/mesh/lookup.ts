@@ -71,14 +71,14 @@ export class Lookup {
   verifying = 0
   /** Number of copies that have been reported as stored. */
   copies = 0
-  #active = 0
-  #begun = 0
-  #allowed: number
+  #runningPaths = 0
+  #startedPaths = 0
+  #parallelPathsMax: number
 
   /** Number of paths that returned a verified result. */
-  #agreed = 0
+  #resultCount = 0
   #hedgeAtMs: number
-  #graceAtMs: number | undefined
+  #graceEndsAtMs: number | undefined
   #best: VerifiedItem | undefined
   readonly #providers = new Map<string, VerifiedItem>()
   readonly #nodes = new Map<string, NodeId>()
@@ -94,22 +94,29 @@ export class Lookup {
   constructor(plan: LookupPlan, nowMs: number, hedgeAfterMs: number) {
     this.plan = plan
     this.deadlineMs = nowMs + MESH_LOOKUP_MS
-    this.#allowed = plan.paths
+    this.#parallelPathsMax = plan.paths
     this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
   /** The next time at which the lookup may have to act without an input. */
   get wakeAtMs(): number {
-    const more = this.#mayBeginMore ? this.#hedgeAtMs : this.deadlineMs
-    return Math.min(this.deadlineMs, more, this.#graceAtMs ?? more)
+    const nextPathAtMs = this.#canStartPath ? this.#hedgeAtMs : this.deadlineMs
+    return Math.min(this.deadlineMs, nextPathAtMs, this.#graceEndsAtMs ?? nextPathAtMs)
   }
 
   get wantsPath(): boolean {
-    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running') {
+    if (
+      !this.#canStartPath ||
+      this.#runningPaths >= this.#parallelPathsMax ||
+      this.#readBack === 'running'
+    ) {
       return false
     }
 
-    return this.#agreed === 0 || this.#agreed + this.#active + this.verifying < MESH_QUORUM
+    return (
+      this.#resultCount === 0 ||
+      this.#resultCount + this.#runningPaths + this.verifying < MESH_QUORUM
+    )
   }
 
   /**
@@ -117,7 +124,7 @@ export class Lookup {
    * found.
    */
   get wantsReadBack(): boolean {
-    return isPut(this.plan.kind) && this.#readBack === 'pending' && this.#mayBeginMore
+    return isPut(this.plan.kind) && this.#readBack === 'pending' && this.#canStartPath
   }
 
   startReadBack(): void {
@@ -136,29 +143,29 @@ export class Lookup {
     }
   }
 
-  get #mayBeginMore(): boolean {
-    return !this.exhausted && this.#begun < this.plan.pathsMax
+  get #canStartPath(): boolean {
+    return !this.exhausted && this.#startedPaths < this.plan.pathsMax
   }
 
   onPathStarted(): void {
-    this.#active++
-    this.#begun++
+    this.#runningPaths++
+    this.#startedPaths++
   }
 
   onPathEnded(hops: number): void {
-    this.#active--
+    this.#runningPaths--
     this.#hops = Math.max(this.#hops, hops)
   }
 
   /** Called when a path finds nothing. It raises the number of paths that may run in parallel. */
   onPathEmpty(): void {
-    this.#allowed += MESH_PATHS_AFTER_NOTHING
+    this.#parallelPathsMax += MESH_PATHS_AFTER_NOTHING
   }
 
   /** Called when a path could not start because every neighbour has been used. */
   onPathUnavailable(): void {
-    this.#active--
-    this.#begun--
+    this.#runningPaths--
+    this.#startedPaths--
     this.exhausted = true
   }
 
@@ -170,12 +177,13 @@ export class Lookup {
       return
     }
 
-    this.#allowed++
+    this.#parallelPathsMax++
     this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
   isOver(nowMs: number): boolean {
-    if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs)) {
+    const isGraceOver = this.#graceEndsAtMs !== undefined && nowMs >= this.#graceEndsAtMs
+    if (nowMs >= this.deadlineMs || isGraceOver) {
       return true
     }
 
@@ -183,7 +191,8 @@ export class Lookup {
       return false
     }
 
-    if (this.#active === 0 && this.verifying === 0 && !this.wantsPath) {
+    const hasNothingLeftToDo = this.#runningPaths === 0 && this.verifying === 0 && !this.wantsPath
+    if (hasNothingLeftToDo) {
       return true
     }
 
@@ -191,9 +200,10 @@ export class Lookup {
       return this.copies >= MESH_COPIES
     }
 
-    return this.#best?.final === true || this.#agreed >= MESH_QUORUM
+    return this.#best?.final === true || this.#resultCount >= MESH_QUORUM
   }
 
+  /** Returns true if this exact item has already been verified and added to the result. */
   knows(bytes: Uint8Array): boolean {
     if (this.#best !== undefined && equalBytes(this.#best.bytes, bytes)) {
       return true
@@ -213,9 +223,9 @@ export class Lookup {
    * short grace period in which to answer.
    */
   countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
-    this.#agreed++
+    this.#resultCount++
     this.#hopsOfFirst ??= hops
-    this.#graceAtMs ??= nowMs + hedgeAfterMs
+    this.#graceEndsAtMs ??= nowMs + hedgeAfterMs
   }
 
   /**
@@ -252,6 +262,6 @@ export class Lookup {
     const nodes = [...this.#nodes.values()].sort(byDistance(this.plan.key)).slice(0, MESH_NODES_MAX)
     const hops = this.#hopsOfFirst ?? this.#hops
 
-    return { items, nodes, copies: this.copies, hops, paths: this.#begun }
+    return { items, nodes, copies: this.copies, hops, paths: this.#startedPaths }
   }
 }

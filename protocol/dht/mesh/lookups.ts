@@ -2,9 +2,8 @@
 // also republishes the node's own records.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { toBase64url } from '../../core/base/encoding.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
-import { NEVER, NO_BYTES } from '../../core/base/units.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
 import {
   MESH_DETOURS,
@@ -17,8 +16,10 @@ import {
 import { Lookup } from './lookup.ts'
 import type { RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
+import { PathTimeout } from './path-timeout.ts'
+import { MeshRepublisher } from './republisher.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
-import { isPut, itemKindOf, nextHop, type RequestRouter } from './router.ts'
+import { incrementHops, isPut, type RequestRouter, toItemKind } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
 
@@ -51,89 +52,10 @@ const MESH_STORE_PATHS = 4
  */
 const MESH_COPIES_OF_PATH = 5
 /**
- * Bounds on how long a lookup waits for its paths before starting another. Until the duration of a
- * path has been measured, the wait is MESH_HEDGE_ROUND_TRIPS times the median round-trip time to
- * the neighbours.
- */
-export const MESH_HEDGE_MS_MIN = 400
-export const MESH_HEDGE_MS_MAX = 3_000
-const MESH_HEDGE_ROUND_TRIPS = 6
-/**
- * Interval at which our own records are republished, with 25% jitter. After this interval, 15 of
- * the 20 nodes that hold a copy are still online on average, assuming that session lengths follow a
- * Weibull distribution with a mean of 24 minutes.
- */
-export const MESH_REPUBLISH_MS = 600_000
-/** Maximum number of records that a node republishes. Adding another throws a RangeError. */
-const MESH_PUBLISHED_MAX = 256
-/**
  * Maximum number of records that are republished at the same time, so that the node has capacity
  * left for other work.
  */
 const MESH_PUBLISHING_MAX = 4
-
-// ---- republishing
-//
-// Only a record's owner republishes it. Other nodes do not replicate records among themselves. Once
-// the owner is offline, a record therefore lasts only until it expires or the nodes that hold it
-// have left.
-
-interface MeshPublication {
-  readonly itemKind: PublicationKind
-  readonly key: Key
-  readonly item: VerifiedItem
-}
-
-const POSTPONED_MS = 1_000
-
-export class MeshRepublisher {
-  readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
-
-  get wakeAtMs(): number {
-    let first = NEVER
-    for (const { dueAtMs } of this.#publications.values()) {
-      first = Math.min(first, dueAtMs)
-    }
-
-    return first
-  }
-
-  /** Adds a record, which is due for publication immediately. */
-  add(publication: MeshPublication, nowMs: number): void {
-    // A key can have both a record and a provider entry, for example when a peer publishes a value
-    // and also provides it.
-    const name = publication.itemKind + toBase64url(publication.key)
-    if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX) {
-      throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
-    }
-
-    this.#publications.set(name, { ...publication, dueAtMs: nowMs })
-  }
-
-  /** Delays the records that are due, because too many are already being republished. */
-  postpone(nowMs: number): void {
-    for (const publication of this.#publications.values()) {
-      publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONED_MS)
-    }
-  }
-
-  /**
-   * Returns a record that is due and schedules its next publication. `chance` is a random number
-   * that adds jitter, so that records are not all republished at the same moment.
-   */
-  takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
-    for (const [name, publication] of this.#publications) {
-      if (publication.item.expiresAtMs <= dateMs) {
-        this.#publications.delete(name)
-      } else if (publication.dueAtMs <= nowMs) {
-        publication.dueAtMs = nowMs + MESH_REPUBLISH_MS * (0.75 + chance / 2)
-        return publication
-      }
-    }
-
-    return undefined
-  }
-}
 
 /**
  * The result of one path. It may contain several items to verify, but counts only once towards the
@@ -141,7 +63,7 @@ export class MeshRepublisher {
  */
 interface PathResult {
   readonly hops: number
-  agreed: boolean
+  isCounted: boolean
 }
 
 type PathRequest = Pick<Lookup['plan'], 'kind' | 'number' | 'bytes' | 'detours'>
@@ -149,20 +71,25 @@ type PathRequest = Pick<Lookup['plan'], 'kind' | 'number' | 'bytes' | 'detours'>
 type PathListener = Pick<OwnPath, 'answered'> & { ended(wasSent: boolean): void }
 
 /** Returns the records or provider entries in an answer. */
-const itemsIn = (answer: PathAnswer) =>
-  answer.kind === 'record' ? [answer.bytes] : answer.kind === 'providers' ? answer.provided : []
+function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
+  if (answer.kind === 'record') {
+    return [answer.bytes]
+  }
 
-const PUTS = { record: 'store', provided: 'addProvider' } as const
+  return answer.kind === 'providers' ? answer.provided : []
+}
+
+const STORE_REQUESTS = { record: 'store', provided: 'addProvider' } as const
 
 export class Lookups {
   readonly #state: NodeState
   readonly #router: RequestRouter
   readonly #config: Pick<MeshConfig, 'paths' | 'pathsMax'>
   readonly #pathTimeout = new PathTimeout()
-  readonly #published = new MeshRepublisher()
+  readonly #republisher = new MeshRepublisher()
   readonly #lookups = new Set<Lookup>()
   /** Number of running lookups that republish a record. These are not reported to the host. */
-  #publishing = 0
+  #republishingCount = 0
 
   constructor(
     state: NodeState,
@@ -176,7 +103,7 @@ export class Lookups {
 
   get wakeAtMs(): number {
     return Math.min(
-      this.#published.wakeAtMs,
+      this.#republisher.wakeAtMs,
       ...Array.from(this.#lookups, ({ wakeAtMs }) => wakeAtMs),
     )
   }
@@ -184,26 +111,36 @@ export class Lookups {
   find(host: number, kind: RequestKind, key: Key, isThorough: boolean): void {
     const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
     const lookup = this.#begin(host, kind, key, NO_BYTES, detours)
-    const { held, links, nowMs, dateMs } = this.#state
+    const { links, nowMs } = this.#state
 
     if (kind === 'findNode') {
       return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
     }
 
-    const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
-    const here =
-      kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
-    for (const item of here) {
+    // What this node stores itself counts as the result of one path.
+    const localItems = this.#findLocally(kind, key)
+    for (const item of localItems) {
       this.#addItem(lookup, item)
     }
 
-    if (here.length > 0) {
+    if (localItems.length > 0) {
       lookup.countResult(0, nowMs, this.#hedgeAfterMs)
     }
   }
 
+  #findLocally(kind: RequestKind, key: Key): readonly VerifiedItem[] {
+    const { held, dateMs } = this.#state
+    if (kind === 'getProviders') {
+      return held.providers(key, dateMs)
+    }
+
+    const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
+    return record === undefined ? [] : [record]
+  }
+
   put(host: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
-    const lookup = this.#begin(host, PUTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
+    const lookup = this.#begin(host, STORE_REQUESTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
+
     const { held, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
     if (isNear && held.put(itemKind, key, item, dateMs)) {
@@ -212,7 +149,7 @@ export class Lookups {
   }
 
   publish(itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
-    this.#published.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
+    this.#republisher.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
 
   cancel(host: number): void {
@@ -225,8 +162,8 @@ export class Lookups {
 
   onWake(): void {
     const { nowMs, dateMs, random } = this.#state
-    while (this.#publishing < MESH_PUBLISHING_MAX) {
-      const due = this.#published.takeDue(nowMs, dateMs, random())
+    while (this.#republishingCount < MESH_PUBLISHING_MAX) {
+      const due = this.#republisher.takeDue(nowMs, dateMs, random())
       if (due === undefined) {
         return
       }
@@ -234,7 +171,7 @@ export class Lookups {
       this.put(undefined, due.itemKind, due.key, due.item)
     }
 
-    this.#published.postpone(nowMs)
+    this.#republisher.postpone(nowMs)
   }
 
   /**
@@ -254,6 +191,7 @@ export class Lookups {
         continue
       }
 
+      // Starting a read-back reopens the lookup.
       if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) {
         this.#startReadBack(lookup)
       }
@@ -282,20 +220,20 @@ export class Lookups {
       throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
     }
 
-    if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX) {
+    if (host !== undefined && this.#lookups.size - this.#republishingCount >= MESH_LOOKUPS_MAX) {
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
     }
 
     if (host === undefined) {
-      this.#publishing++
+      this.#republishingCount++
     }
 
-    const { paths = MESH_PATHS, pathsMax = MESH_PATHS_MAX } = isPut(kind)
-      ? { paths: MESH_STORE_PATHS }
-      : this.#config
+    const isWrite = isPut(kind)
+    const paths = isWrite ? MESH_STORE_PATHS : (this.#config.paths ?? MESH_PATHS)
+    const pathsMax = isWrite ? MESH_PATHS_MAX : (this.#config.pathsMax ?? MESH_PATHS_MAX)
     const plan = {
       host,
-      number: this.#number(),
+      number: this.#newLookupId(),
       kind,
       key: key.slice(),
       bytes,
@@ -315,7 +253,7 @@ export class Lookups {
     this.#sendRequest(lookup, lookup.plan, {
       answered: (answer, from) => {
         this.#pathTimeout.measured(this.#state.nowMs - beganAtMs)
-        this.#pathAnswered(lookup, from, answer)
+        this.#onPathAnswer(lookup, from, answer)
       },
       ended: (wasSent) => (wasSent ? lookup.onPathEnded(0) : lookup.onPathUnavailable()),
     })
@@ -327,11 +265,19 @@ export class Lookups {
    */
   #startReadBack(lookup: Lookup): void {
     const kind = lookup.plan.kind === 'store' ? 'findValue' : 'getProviders'
-    const search = { kind, number: this.#number(), bytes: NO_BYTES, detours: MESH_DETOURS } as const
+    const search = {
+      kind,
+      number: this.#newLookupId(),
+      bytes: NO_BYTES,
+      detours: MESH_DETOURS,
+    } as const
+
     lookup.startReadBack()
     this.#sendRequest(lookup, search, {
-      answered: (answer) =>
-        lookup.endReadBack(itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))),
+      answered: (answer) => {
+        const wasFound = itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))
+        lookup.endReadBack(wasFound)
+      },
       ended: (wasSent) => lookup.endReadBack(!wasSent),
     })
   }
@@ -359,6 +305,7 @@ export class Lookups {
     }
 
     paths.add(path)
+
     const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
     this.#router.begin(
       {
@@ -379,7 +326,7 @@ export class Lookups {
    * Generates a lookup id, and registers it so that the router refuses the lookup if it loops back
    * to this node.
    */
-  #number(): bigint {
+  #newLookupId(): bigint {
     const { random } = this.#state
     const number = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
     this.#router.markAsOurs(number)
@@ -387,9 +334,9 @@ export class Lookups {
     return number
   }
 
-  #pathAnswered(lookup: Lookup, from: RoutingEntry, answer: PathAnswer): void {
+  #onPathAnswer(lookup: Lookup, from: RoutingEntry, answer: PathAnswer): void {
     const { kind, key } = lookup.plan
-    const hops = nextHop(answer.hops)
+    const hops = incrementHops(answer.hops)
     lookup.onPathEnded(hops)
 
     if (answer.kind === 'stored') {
@@ -405,20 +352,20 @@ export class Lookups {
       }
     }
 
-    const result: PathResult = { hops, agreed: false }
+    const result: PathResult = { hops, isCounted: false }
     for (const bytes of itemsIn(answer)) {
       if (lookup.knows(bytes)) {
         this.#countResult(lookup, result)
       } else {
         lookup.verifying++
-        this.#state.verify(itemKindOf(kind), key, bytes, (item) =>
-          this.#found(lookup, from, result, item),
+        this.#state.verify(toItemKind(kind), key, bytes, (item) =>
+          this.#onVerified(lookup, from, result, item),
         )
       }
     }
   }
 
-  #found(
+  #onVerified(
     lookup: Lookup,
     from: RoutingEntry,
     result: PathResult,
@@ -446,18 +393,18 @@ export class Lookups {
   }
 
   #countResult(lookup: Lookup, result: PathResult): void {
-    if (!result.agreed) {
+    if (!result.isCounted) {
       lookup.countResult(result.hops, this.#state.nowMs, this.#hedgeAfterMs)
     }
 
-    result.agreed = true
+    result.isCounted = true
   }
 
   #forget(lookup: Lookup): void {
     this.#lookups.delete(lookup)
 
     if (lookup.plan.host === undefined) {
-      this.#publishing--
+      this.#republishingCount--
     }
 
     if (lookup.paths.size > 0) {
@@ -467,36 +414,5 @@ export class Lookups {
 
   get #hedgeAfterMs(): number {
     return this.#pathTimeout.ms(this.#state.links.neighbours.medianRoundTripMs)
-  }
-}
-
-const UNKNOWN_ROUND_TRIP_MS = 200
-
-/**
- * Estimates how long to wait for a path before starting another. Like TCP's retransmission timeout,
- * it is the smoothed mean plus four times the deviation.
- */
-export class PathTimeout {
-  #meanMs: number | undefined
-  #spreadMs = 0
-
-  measured(ms: number): void {
-    if (this.#meanMs === undefined) {
-      this.#meanMs = ms
-      this.#spreadMs = ms / 2
-      return
-    }
-
-    this.#spreadMs += (Math.abs(ms - this.#meanMs) - this.#spreadMs) / 4
-    this.#meanMs += (ms - this.#meanMs) / 8
-  }
-
-  ms(roundTripMs: number | undefined): number {
-    const ms =
-      this.#meanMs === undefined
-        ? (roundTripMs ?? UNKNOWN_ROUND_TRIP_MS) * MESH_HEDGE_ROUND_TRIPS
-        : this.#meanMs + 4 * this.#spreadMs
-
-    return Math.min(MESH_HEDGE_MS_MAX, Math.max(MESH_HEDGE_MS_MIN, ms))
   }
 }

@@ -29,7 +29,7 @@ import {
   NODE_BYTES,
 } from './types.ts'
 
-const FINDS = { nodes: 'findNode', value: 'findValue', providers: 'getProviders' } as const
+const FIND_REQUESTS = { nodes: 'findNode', value: 'findValue', providers: 'getProviders' } as const
 
 export class MeshNode implements MeshMachine {
   readonly #state: NodeState
@@ -84,12 +84,12 @@ export class MeshNode implements MeshMachine {
         return this.#router.unlinked(input.neighbour)
 
       case 'message':
-        return this.#message(input.neighbour, input.bytes)
+        return this.#onMessage(input.neighbour, input.bytes)
 
       case 'find':
         return this.#lookups.find(
           input.lookup,
-          FINDS[input.wanted],
+          FIND_REQUESTS[input.wanted],
           input.key,
           input.thorough ?? false,
         )
@@ -113,7 +113,7 @@ export class MeshNode implements MeshMachine {
     }
   }
 
-  #message(neighbour: Neighbour, bytes: Uint8Array): void {
+  #onMessage(neighbour: Neighbour, bytes: Uint8Array): void {
     const { links, nowMs } = this.#state
     const entry = links.neighbours.get(neighbour)
     if (entry === undefined) {
@@ -136,11 +136,13 @@ export class MeshNode implements MeshMachine {
     switch (message.kind) {
       case 'ping':
         return this.#state.send(entry, { kind: 'pong', token: message.token })
+
       case 'pong':
         if (!links.pong(entry, message.token, nowMs)) {
           this.#state.drop('stale', neighbour)
         }
         return
+
       default:
         return this.#router.onAnswer(entry, message)
     }

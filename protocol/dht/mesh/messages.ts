@@ -73,11 +73,11 @@ export interface MeshRequest {
   readonly bytes: Uint8Array
 }
 
-export type Answer = t.UnionOf<typeof ANSWERS>
+export type MeshAnswer = t.UnionOf<typeof ANSWERS>
 
 export type MeshMessage =
   | MeshRequest
-  | Answer
+  | MeshAnswer
   | { readonly kind: 'ping' | 'pong'; readonly token: number }
 
 export function isRequest(message: MeshMessage): message is MeshRequest {

@@ -16,7 +16,7 @@ import type {
   VerifiedItem,
 } from './types.ts'
 
-type Verified = (item: VerifiedItem | undefined) => void
+type OnVerified = (item: VerifiedItem | undefined) => void
 
 export class NodeState {
   readonly self: NodeId
@@ -27,7 +27,7 @@ export class NodeState {
   /** The current time in milliseconds since 1970, which is used to expire records. */
   dateMs = 0
   effects: MeshEffect[] = []
-  readonly #tasks = new Map<number, Verified>()
+  readonly #tasks = new Map<number, OnVerified>()
   #nextTask = 1
 
   constructor(self: NodeId, random: Random) {
@@ -62,19 +62,19 @@ export class NodeState {
     this.drop(reason, entry.neighbour)
   }
 
-  verify(itemKind: PublicationKind, key: Key, bytes: Uint8Array, then: Verified): void {
+  verify(itemKind: PublicationKind, key: Key, bytes: Uint8Array, onVerified: OnVerified): void {
     const task = this.#nextTask++
-    this.#tasks.set(task, then)
+    this.#tasks.set(task, onVerified)
     this.emit({ kind: 'verify', task, itemKind, key, bytes })
   }
 
   verified(task: number, item: VerifiedItem | undefined): void {
-    const then = this.#tasks.get(task)
-    if (then === undefined) {
+    const onVerified = this.#tasks.get(task)
+    if (onVerified === undefined) {
       throw new RangeError(`no task ${task} is in progress`)
     }
 
     this.#tasks.delete(task)
-    then(item)
+    onVerified(item)
   }
 }

@@ -22,7 +22,7 @@ export const MESH_HELD_BYTES_MAX = 8 * MIB
  * The items under one key. In `items`, each provider is stored under its PeerId, and the record is
  * stored under RECORD.
  */
-interface Slot {
+interface KeySlot {
   readonly key: Key
   readonly items: Map<string, VerifiedItem>
 }
@@ -32,7 +32,7 @@ const RECORD = ''
 export class RecordStore {
   readonly #self: NodeId
   readonly #selection: ProviderSelection
-  readonly #slots = new Map<string, Slot>()
+  readonly #slots = new Map<string, KeySlot>()
   /** The number and the total size of the stored records and provider entries. */
   records = 0
   bytes = 0
@@ -52,8 +52,9 @@ export class RecordStore {
     }
 
     const name = toBase64url(key)
-    const slot: Slot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
+    const slot: KeySlot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
     const id = itemKind === 'record' ? RECORD : toBase64url(item.peer ?? item.digest)
+
     const known = slot.items.get(id)
     if (known !== undefined && known.expiresAtMs > nowMs) {
       const isOlder =
@@ -70,7 +71,9 @@ export class RecordStore {
       }
     }
 
-    this.records += known === undefined ? 1 : 0
+    if (known === undefined) {
+      this.records++
+    }
     this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
     slot.items.set(id, { ...item, bytes: item.bytes.slice() })
     this.#slots.set(name, slot)
@@ -89,7 +92,9 @@ export class RecordStore {
 
   providers(key: Key, nowMs: number): VerifiedItem[] {
     const items = [...(this.#slots.get(toBase64url(key))?.items ?? [])]
-    return items.flatMap(([id, item]) => (id !== RECORD && item.expiresAtMs > nowMs ? item : []))
+    return items
+      .filter(([id, item]) => id !== RECORD && item.expiresAtMs > nowMs)
+      .map(([, item]) => item)
   }
 
   get #isFull(): boolean {
@@ -116,7 +121,7 @@ export class RecordStore {
     }
   }
 
-  #remove({ key, items }: Slot, id: string): void {
+  #remove({ key, items }: KeySlot, id: string): void {
     this.records--
     this.bytes -= items.get(id)?.bytes.length ?? 0
     items.delete(id)

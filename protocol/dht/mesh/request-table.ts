@@ -4,7 +4,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
-import type { Answer, MeshRequest } from './messages.ts'
+import type { MeshAnswer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
@@ -16,7 +16,7 @@ const MESH_FORWARDED_MAX = 512
 /** Maximum number of forwarded requests from a single neighbour that may await an answer. */
 const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 
-export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
+export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
 
 /**
  * One path of a lookup that this node started. Exactly one of the two methods is called, unless the
@@ -32,10 +32,21 @@ export interface OwnPath {
   ended(): void
 }
 
+/** The neighbour for which we forward a request, and the token that its answer must carry. */
+export interface Requester {
+  readonly entry: RoutingEntry
+  readonly token: number
+}
+
+/** Returns true if a request belongs to one of our own lookups, rather than to a neighbour's. */
+export function isOwnPath(origin: Requester | OwnPath): origin is OwnPath {
+  return !('entry' in origin)
+}
+
 export interface ForwardedRequest {
   /** The request as it was received, or as it was built for one of our own paths. */
   readonly message: MeshRequest
-  readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
+  readonly origin: Requester | OwnPath
   readonly deadlineMs: number
   readonly tried: Neighbour[]
   /**
@@ -49,10 +60,10 @@ export interface ForwardedRequest {
   inFlight: number
   /** Number of answers that are being verified. */
   checking: number
-  over: boolean
+  isOver: boolean
 }
 
-interface Sent {
+interface SentRequest {
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
   /**
@@ -79,7 +90,7 @@ export interface RequestTimer {
 const LATE_MAX = 256
 
 export class RequestTable {
-  readonly #sent = new Map<number, Sent>()
+  readonly #sent = new Map<number, SentRequest>()
   readonly #late = new BoundedMap<number, Neighbour>(LATE_MAX)
   /** A lower bound on the time at which the next timer is due. */
   wakeAtMs = NEVER
@@ -103,8 +114,8 @@ export class RequestTable {
     const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
 
-    if ('entry' in request.for && request.inFlight === 0) {
-      request.for.entry.forwarded++
+    if (!isOwnPath(request.origin) && request.inFlight === 0) {
+      request.origin.entry.forwarded++
     }
 
     request.inFlight++
@@ -137,7 +148,7 @@ export class RequestTable {
         continue
       }
 
-      sent.request.over = true
+      sent.request.isOver = true
       this.#end(token, sent)
       this.#late.set(token, sent.to.neighbour)
     }
@@ -186,16 +197,16 @@ export class RequestTable {
     return due
   }
 
-  #schedule({ request, hedgeAtMs }: Sent): void {
+  #schedule({ request, hedgeAtMs }: SentRequest): void {
     this.wakeAtMs = Math.min(this.wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
   }
 
-  #end(token: number, { request }: Sent): void {
+  #end(token: number, { request }: SentRequest): void {
     this.#sent.delete(token)
     request.inFlight--
 
-    if ('entry' in request.for && request.inFlight === 0) {
-      request.for.entry.forwarded--
+    if (!isOwnPath(request.origin) && request.inFlight === 0) {
+      request.origin.entry.forwarded--
     }
 
     if (this.#sent.size === 0) {

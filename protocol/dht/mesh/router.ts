@@ -7,10 +7,11 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import { MESH_DETOURS, MESH_HOPS_MAX, MESH_NEAR, MESH_NODES_MAX } from './limits.ts'
-import type { Answer, MeshRefusal, MeshRequest, RequestKind } from './messages.ts'
+import type { MeshAnswer, MeshRefusal, MeshRequest, RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import {
   type ForwardedRequest,
+  isOwnPath,
   type OwnPath,
   type PathAnswer,
   RequestTable,
@@ -48,7 +49,7 @@ const MESH_SEEN_MAX = 1_024
  */
 const MESH_VERIFYING_MAX = 32
 
-const ANSWERS: Readonly<Record<RequestKind, readonly Answer['kind'][]>> = {
+const EXPECTED_ANSWERS: Readonly<Record<RequestKind, readonly MeshAnswer['kind'][]>> = {
   findNode: ['nodes', 'refused'],
   findValue: ['record', 'nodes', 'refused'],
   getProviders: ['providers', 'nodes', 'refused'],
@@ -56,12 +57,18 @@ const ANSWERS: Readonly<Record<RequestKind, readonly Answer['kind'][]>> = {
   addProvider: ['stored', 'refused'],
 }
 
-export const isPut = (kind: RequestKind) => kind === 'store' || kind === 'addProvider'
-export const itemKindOf = (kind: RequestKind): PublicationKind =>
-  kind === 'store' || kind === 'findValue' ? 'record' : 'provided'
+export function isPut(kind: RequestKind): boolean {
+  return kind === 'store' || kind === 'addProvider'
+}
+
+export function toItemKind(kind: RequestKind): PublicationKind {
+  return kind === 'store' || kind === 'findValue' ? 'record' : 'provided'
+}
 
 /** Increments a hop count, up to the maximum that a message may carry. */
-export const nextHop = (hops: number) => Math.min(MESH_HOPS_MAX, hops + 1)
+export function incrementHops(hops: number): number {
+  return Math.min(MESH_HOPS_MAX, hops + 1)
+}
 
 export class RequestRouter {
   readonly #state: NodeState
@@ -69,7 +76,7 @@ export class RequestRouter {
    * The most recent lookups that this node has forwarded. Forwarding each only once prevents
    * routing loops.
    */
-  readonly #seen = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
+  readonly #seenLookups = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
   readonly #pending = new RequestTable()
   /** Number of verifications in progress, for records to store and for records in answers. */
   #verifying = 0
@@ -86,21 +93,29 @@ export class RequestRouter {
 
   /** Marks a lookup of our own as seen, so that this node does not forward it for others. */
   markAsOurs(lookup: bigint): void {
-    this.#seen.set(lookup, true)
+    this.#seenLookups.set(lookup, true)
   }
 
   begin(message: MeshRequest, path: OwnPath): void {
     this.#forward(this.#newRequest(message, path))
   }
 
-  #newRequest(message: MeshRequest, origin: ForwardedRequest['for']): ForwardedRequest {
-    const deadlineMs = this.#state.nowMs + message.withinMs
-    const counts = { reroutes: 0, copies: 0, inFlight: 0, checking: 0 } as const
-    return { message, for: origin, deadlineMs, tried: [], ...counts, over: false }
+  #newRequest(message: MeshRequest, origin: ForwardedRequest['origin']): ForwardedRequest {
+    return {
+      message,
+      origin,
+      deadlineMs: this.#state.nowMs + message.withinMs,
+      tried: [],
+      reroutes: 0,
+      copies: 0,
+      inFlight: 0,
+      checking: 0,
+      isOver: false,
+    }
   }
 
   forget(paths: ReadonlySet<OwnPath>): void {
-    this.#pending.forget((request) => !('entry' in request.for) && paths.has(request.for))
+    this.#pending.forget(({ origin }) => isOwnPath(origin) && paths.has(origin))
   }
 
   onRequest(entry: RoutingEntry, message: MeshRequest): void {
@@ -124,14 +139,16 @@ export class RequestRouter {
       return refuse('busy')
     }
 
-    if (this.#seen.has(message.lookup)) {
+    if (this.#seenLookups.has(message.lookup)) {
       return refuse('served')
     }
 
-    this.#seen.set(message.lookup, true)
+    this.#seenLookups.set(message.lookup, true)
 
     const request = this.#newRequest(message, { entry, token: message.token })
-    if (!isPut(message.kind) || links.neighbours.nearerThanUs(message.key) >= MESH_NEAR) {
+    const shouldStore =
+      isPut(message.kind) && links.neighbours.nearerThanUs(message.key) < MESH_NEAR
+    if (!shouldStore) {
       return this.#forward(request)
     }
 
@@ -140,11 +157,12 @@ export class RequestRouter {
     }
 
     this.#verifying++
-    this.#state.verify(itemKindOf(message.kind), message.key, message.bytes, (item) =>
+    this.#state.verify(toItemKind(message.kind), message.key, message.bytes, (item) =>
       this.#storeAndForward(request, entry, item),
     )
   }
 
+  /** Returns true if the request was answered from this node's own store. */
   #answerLocally(entry: RoutingEntry, { kind, key, token }: MeshRequest): boolean {
     const { held, dateMs } = this.#state
     if (kind === 'findValue') {
@@ -186,7 +204,7 @@ export class RequestRouter {
       return
     }
 
-    if (this.#state.held.put(itemKindOf(kind), key, item, this.#state.dateMs)) {
+    if (this.#state.held.put(toItemKind(kind), key, item, this.#state.dateMs)) {
       request.copies = 1
     }
 
@@ -195,8 +213,9 @@ export class RequestRouter {
 
   /** Sends the request to the next neighbour, or ends the path if there is no suitable one. */
   #forward(request: ForwardedRequest): void {
-    const { message, tried } = request
+    const { message, origin, tried } = request
     const { links, nowMs } = this.#state
+
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
     if (withinMs < MESH_HOP_MS_MIN) {
       return this.#end(request, 'late')
@@ -206,15 +225,17 @@ export class RequestRouter {
       return this.#end(request)
     }
 
-    const next = links.neighbours.next(message.key, isExcluded(request))
-    const isOwn = !('entry' in request.for)
+    const next = links.neighbours.next(message.key, createExclusionFilter(request))
+    if (next === undefined) {
+      return this.#end(request)
+    }
 
-    // Our own paths may start with a hop away from the key, because each must start at a different
-    // neighbour.
-    const isFarther =
-      !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, message.key) >= 0
+    // A hop away from the key uses up a detour. Our own paths are exempt, because each must start
+    // at a different neighbour.
+    const isOwn = isOwnPath(origin)
+    const isFarther = !isOwn && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
-    if (next === undefined || detours < 0) {
+    if (detours < 0) {
       return this.#end(request)
     }
 
@@ -224,17 +245,15 @@ export class RequestRouter {
       return this.#end(request)
     }
 
-    const token = this.#token()
+    const token = this.#newToken()
     tried.push(next.neighbour)
 
-    if (!('entry' in request.for)) {
-      request.for.used.add(next.neighbour)
+    if (isOwn) {
+      origin.used.add(next.neighbour)
     }
 
-    const hedgeAtMs =
-      isOwn || isPut(message.kind) || detours === 0
-        ? undefined
-        : nowMs + message.hops * MESH_SILENCE_MS
+    const mayHedge = !isOwn && !isPut(message.kind) && detours > 0
+    const hedgeAtMs = mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined
     this.#pending.wait(token, request, next, hedgeAtMs)
     this.#state.send(next, { ...message, token, hops: message.hops - 1, detours, withinMs })
   }
@@ -244,7 +263,7 @@ export class RequestRouter {
    * thorough lookup. Each attempt uses up a detour.
    */
   #reroute(request: ForwardedRequest): void {
-    if (request.over) {
+    if (request.isOver) {
       return
     }
 
@@ -252,7 +271,7 @@ export class RequestRouter {
     this.#forward(request)
   }
 
-  onAnswer(entry: RoutingEntry, answer: Answer): void {
+  onAnswer(entry: RoutingEntry, answer: MeshAnswer): void {
     const request = this.#pending.take(answer.token, entry.neighbour)
     if (request === undefined) {
       return this.#state.reject(entry, 'unexpected')
@@ -263,7 +282,7 @@ export class RequestRouter {
       return this.#state.drop('stale', entry.neighbour)
     }
 
-    if (!ANSWERS[request.message.kind].includes(answer.kind)) {
+    if (!EXPECTED_ANSWERS[request.message.kind].includes(answer.kind)) {
       this.#state.reject(entry, 'unexpected')
       return this.#forward(request)
     }
@@ -274,13 +293,15 @@ export class RequestRouter {
 
     this.#state.links.neighbours.answered(entry)
 
-    if (!('entry' in request.for)) {
+    if (isOwnPath(request.origin)) {
       this.#markAnswered(request)
-      return request.for.answered(answer, entry)
+      return request.origin.answered(answer, entry)
     }
 
-    const isNothing = answer.kind === 'nodes' && request.message.kind !== 'findNode'
-    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS) {
+    // Only a thorough lookup has enough detours to try another neighbour after an empty answer.
+    const isEmpty = answer.kind === 'nodes' && request.message.kind !== 'findNode'
+    const hasSpareDetours = request.message.detours - request.reroutes > MESH_DETOURS
+    if (isEmpty && hasSpareDetours) {
       return this.#reroute(request)
     }
 
@@ -299,7 +320,7 @@ export class RequestRouter {
   #verifyAnswer(
     request: ForwardedRequest,
     entry: RoutingEntry,
-    answer: Answer & { readonly kind: 'record' },
+    answer: MeshAnswer & { readonly kind: 'record' },
   ): void {
     const { key } = request.message
     const { held, links } = this.#state
@@ -329,13 +350,14 @@ export class RequestRouter {
   }
 
   #relayAnswer(request: ForwardedRequest, answer: PathAnswer): void {
-    if (request.over || !('entry' in request.for)) {
+    if (request.isOver || isOwnPath(request.origin)) {
       return
     }
 
     this.#markAnswered(request)
-    const { entry: to, token } = request.for
-    const hops = nextHop(answer.hops)
+
+    const { entry: to, token } = request.origin
+    const hops = incrementHops(answer.hops)
 
     if (answer.kind !== 'stored') {
       return this.#state.send(to, { ...answer, token, hops })
@@ -350,7 +372,7 @@ export class RequestRouter {
    * Marks a request as answered, and stops waiting for any other neighbours that it was sent to.
    */
   #markAnswered(request: ForwardedRequest): void {
-    request.over = true
+    request.isOver = true
     if (request.inFlight > 0) {
       this.#pending.forget((other) => other === request)
     }
@@ -358,18 +380,18 @@ export class RequestRouter {
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
   #end(request: ForwardedRequest, why?: 'late'): void {
-    if (request.over || request.inFlight > 0 || request.checking > 0) {
+    if (request.isOver || request.inFlight > 0 || request.checking > 0) {
       return
     }
 
-    request.over = true
+    request.isOver = true
 
-    const { message } = request
-    if (!('entry' in request.for)) {
-      return request.for.ended()
+    const { message, origin } = request
+    if (isOwnPath(origin)) {
+      return origin.ended()
     }
 
-    const { entry, token } = request.for
+    const { entry, token } = origin
     if (why !== undefined && request.copies === 0) {
       return this.#state.send(entry, { kind: 'refused', token, reason: why })
     }
@@ -397,16 +419,14 @@ export class RequestRouter {
   }
 
   unlinked(neighbour: Neighbour): void {
-    this.#pending.forget(
-      (request) => 'entry' in request.for && request.for.entry.neighbour === neighbour,
-    )
+    this.#pending.forget(({ origin }) => !isOwnPath(origin) && origin.entry.neighbour === neighbour)
 
     for (const request of this.#pending.takeSentTo(neighbour)) {
       this.#forward(request)
     }
   }
 
-  #token(): number {
+  #newToken(): number {
     do {
       this.#nextToken = (this.#nextToken + 1) >>> 0
     } while (!this.#pending.isFree(this.#nextToken))
@@ -416,13 +436,12 @@ export class RequestRouter {
 }
 
 /** Returns a filter that excludes the neighbour that sent the request and those already tried. */
-function isExcluded(request: ForwardedRequest): (entry: RoutingEntry) => boolean {
-  const { tried } = request
-  if (!('entry' in request.for)) {
-    const { used } = request.for
-    return ({ neighbour }) => used.has(neighbour)
+function createExclusionFilter(request: ForwardedRequest): (entry: RoutingEntry) => boolean {
+  const { origin, tried } = request
+  if (isOwnPath(origin)) {
+    return ({ neighbour }) => origin.used.has(neighbour)
   }
 
-  const from = request.for.entry.neighbour
+  const from = origin.entry.neighbour
   return ({ neighbour }) => neighbour === from || tried.includes(neighbour)
 }

@@ -51,12 +51,13 @@ export interface RoutingEntry {
   faults: number
   /** Number of this neighbour's requests that we have forwarded and that await an answer. */
   forwarded: number
+  /** The states of the three token buckets. */
   requestsUntilMs: number
   messagesUntilMs: number
   bytesUntilMs: number
 }
 
-export type Added =
+export type AddResult =
   | { readonly kind: 'added' }
   | { readonly kind: 'full'; readonly oldest: RoutingEntry | undefined }
 
@@ -80,7 +81,12 @@ export class RoutingTable {
    * Adds a neighbour. The result `full` means that the neighbour was not added. It may still
    * replace `oldest` later, if `oldest` fails to answer a ping.
    */
-  add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
+  add(
+    neighbour: Neighbour,
+    node: NodeId,
+    roundTripMs: number | undefined,
+    nowMs: number,
+  ): AddResult {
     const bucket = sharedBits(this.#self, node)
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) {
       return { kind: 'full', oldest: undefined }
@@ -88,10 +94,8 @@ export class RoutingTable {
 
     const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
     if (others.length >= MESH_BUCKET_MAX) {
-      return {
-        kind: 'full',
-        oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)),
-      }
+      const oldest = others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a))
+      return { kind: 'full', oldest }
     }
 
     this.#entries.set(neighbour, {
@@ -166,16 +170,7 @@ export class RoutingTable {
   next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
-      if (isExcluded(entry)) {
-        continue
-      }
-
-      const suspect = isSuspect(entry)
-      if (best !== undefined && suspect !== isSuspect(best)) {
-        if (!suspect) {
-          best = entry
-        }
-      } else if (best === undefined || compareDistance(entry.node, best.node, key) < 0) {
+      if (!isExcluded(entry) && (best === undefined || isBetterHop(entry, best, key))) {
         best = entry
       }
     }
@@ -183,6 +178,7 @@ export class RoutingTable {
     return best
   }
 
+  /** Counts the neighbours that are nearer to the key than this node is. */
   nearerThanUs(key: Uint8Array): number {
     let count = 0
     for (const { node } of this.#entries.values()) {
@@ -216,10 +212,18 @@ export class RoutingTable {
   get empty(): number[] {
     const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
     const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
-    return Array.from({ length: depth }, (_, bucket) => bucket).filter(
-      (bucket) => !buckets.includes(bucket),
-    )
+
+    const distantBuckets = Array.from({ length: depth }, (_, bucket) => bucket)
+    return distantBuckets.filter((bucket) => !buckets.includes(bucket))
   }
+}
+
+function isBetterHop(entry: RoutingEntry, other: RoutingEntry, key: Uint8Array): boolean {
+  if (isSuspect(entry) !== isSuspect(other)) {
+    return !isSuspect(entry)
+  }
+
+  return compareDistance(entry.node, other.node, key) < 0
 }
 
 function isSuspect(entry: RoutingEntry): boolean {

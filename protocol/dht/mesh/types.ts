@@ -58,7 +58,7 @@ export interface VerifiedItem {
   readonly peer: Uint8Array | undefined
 }
 
-export type Wanted = 'nodes' | 'value' | 'providers'
+export type LookupTarget = 'nodes' | 'value' | 'providers'
 export type PublicationKind = 'record' | 'provided'
 
 export type MeshInput =
@@ -81,7 +81,7 @@ export type MeshInput =
   | {
       readonly kind: 'find'
       readonly lookup: number
-      readonly wanted: Wanted
+      readonly wanted: LookupTarget
       readonly key: Key
       readonly thorough?: boolean
     }

@@ -12,8 +12,12 @@ import type { StoredRecord } from '../types.ts'
  * with the same key are always equal.
  */
 export function compareRecords(a: StoredRecord, b: StoredRecord): number {
-  if (a.kind === 'value' || b.kind === 'value') {
-    return Number(a.kind === 'value') - Number(b.kind === 'value')
+  if (a.kind === 'value') {
+    return b.kind === 'value' ? 0 : 1
+  }
+
+  if (b.kind === 'value') {
+    return -1
   }
 
   return compareVersions(a, b)

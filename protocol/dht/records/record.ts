@@ -7,7 +7,7 @@ import { DHT_IPNS_BYTES_MAX, DHT_VALUE_BYTES_MAX } from '../limits.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 import { checkArgument, isTtl } from './layout.ts'
 import {
-  type ReadSigned,
+  type ParsedSignedRecord,
   readSigned,
   SIGNED_KIND,
   SIGNED_KIND_AT,
@@ -29,7 +29,7 @@ export const VALUE_TAG = 1
 export const VALUE_HEAD_BYTES = 6
 export const VALUE_RECORD_BYTES_MAX = VALUE_HEAD_BYTES + DHT_VALUE_BYTES_MAX
 
-export interface ReadValue {
+export interface ParsedValue {
   readonly kind: 'value'
   readonly code: HashCode
   readonly ttlSeconds: number
@@ -45,7 +45,7 @@ const VALUE = t.prefixed(
   }),
 )
 
-export function readValue(bytes: Uint8Array): ReadValue | undefined {
+export function readValue(bytes: Uint8Array): ParsedValue | undefined {
   const fields = t.tryDecode(VALUE, bytes)
   return fields && { kind: 'value', ...fields }
 }
@@ -54,7 +54,7 @@ export function encodeValue({
   code,
   ttlSeconds,
   value,
-}: Omit<ReadValue, 'kind'>): Uint8Array<ArrayBuffer> {
+}: Omit<ParsedValue, 'kind'>): Uint8Array<ArrayBuffer> {
   checkArgument(isTtl(ttlSeconds), 'the TTL must be a whole number of seconds')
   checkArgument(
     value.length <= DHT_VALUE_BYTES_MAX,
@@ -74,7 +74,7 @@ export function encodeValue({
 const IPNS_TAG = 3
 export const IPNS_RECORD_BYTES_MAX = 2 + DHT_IPNS_NAME_BYTES_MAX + DHT_IPNS_BYTES_MAX
 
-interface ReadIpns {
+interface ParsedIpns {
   readonly kind: 'ipns'
   /** The multihash of the name. */
   readonly name: Uint8Array
@@ -88,18 +88,18 @@ const IPNS = t.prefixed(
   t.record({ name: t.checked(t.sized(t.rest, t.u8), isName), record: t.checked(t.rest, isRecord) }),
 )
 
-export function readIpns(bytes: Uint8Array): ReadIpns | undefined {
+export function readIpns(bytes: Uint8Array): ParsedIpns | undefined {
   const fields = t.tryDecode(IPNS, bytes)
   return fields && { kind: 'ipns', ...fields }
 }
 
-export function encodeIpns({ name, record }: Omit<ReadIpns, 'kind'>): Uint8Array<ArrayBuffer> {
+export function encodeIpns({ name, record }: Omit<ParsedIpns, 'kind'>): Uint8Array<ArrayBuffer> {
   checkArgument(isName(name), `the name's multihash must be 1 to ${DHT_IPNS_NAME_BYTES_MAX} bytes`)
   checkArgument(isRecord(record), `an IPNS record must be 1 to ${DHT_IPNS_BYTES_MAX} bytes`)
   return t.encode(IPNS, { name, record }, 2 + name.length + record.length)
 }
 
-export type ReadRecord = ReadValue | ReadSigned | ReadIpns
+export type ParsedRecord = ParsedValue | ParsedSignedRecord | ParsedIpns
 
 /**
  * Maximum size of a record of any kind. A reader applies this limit before it knows the record's
@@ -115,10 +115,10 @@ export function recordBytesMax(bytes: Uint8Array): number {
   switch (bytes[0]) {
     case VALUE_TAG:
       return VALUE_RECORD_BYTES_MAX
-    case SIGNED_TAG:
-      return SIGNED_RECORD_BYTES_MAX[
-        bytes[SIGNED_KIND_AT] === SIGNED_KIND.announcement ? 'announcement' : 'name'
-      ]
+    case SIGNED_TAG: {
+      const isAnnouncement = bytes[SIGNED_KIND_AT] === SIGNED_KIND.announcement
+      return isAnnouncement ? SIGNED_RECORD_BYTES_MAX.announcement : SIGNED_RECORD_BYTES_MAX.name
+    }
     case IPNS_TAG:
       return IPNS_RECORD_BYTES_MAX
     default:
@@ -126,7 +126,7 @@ export function recordBytesMax(bytes: Uint8Array): number {
   }
 }
 
-export function readRecord(bytes: Uint8Array): ReadRecord | undefined {
+export function readRecord(bytes: Uint8Array): ParsedRecord | undefined {
   switch (bytes[0]) {
     case VALUE_TAG:
       return readValue(bytes)

@@ -29,7 +29,7 @@ export type SignedKind = keyof typeof SIGNED_KIND
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
 export const SIGNED_KIND_AT = 1 + MAGIC.length
-// 5,325
+/** The size of a record without its salt and value, which is 5,325 bytes. */
 const FIXED_BYTES = SIGNED_KIND_AT + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
 const VALUE_BYTES_MAX = {
   name: DHT_NAME_BYTES_MAX,
@@ -51,7 +51,7 @@ export interface SignedTerms {
   readonly value: Uint8Array
 }
 
-export interface ReadSigned extends SignedTerms {
+export interface ParsedSignedRecord extends SignedTerms {
   readonly publicKey: Uint8Array
   /** The signed bytes. */
   readonly covered: Uint8Array
@@ -109,12 +109,14 @@ export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8A
   return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
 }
 
-export function readSigned(bytes: Uint8Array): ReadSigned | undefined {
-  const [covered, signature] = [
-    bytes.subarray(1, -SIGNATURE_BYTES),
-    bytes.subarray(-SIGNATURE_BYTES),
-  ]
-  const terms = bytes[0] === SIGNED_TAG ? t.tryDecode(COVERED, covered) : undefined
+export function readSigned(bytes: Uint8Array): ParsedSignedRecord | undefined {
+  if (bytes[0] !== SIGNED_TAG) {
+    return undefined
+  }
+
+  const covered = bytes.subarray(1, -SIGNATURE_BYTES)
+  const signature = bytes.subarray(-SIGNATURE_BYTES)
+  const terms = t.tryDecode(COVERED, covered)
 
   return terms && { ...terms, covered, signature }
 }

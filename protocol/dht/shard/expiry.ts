@@ -48,11 +48,11 @@ export class ExpirySweeper {
   }
 
   get atMs(): number {
-    return this.#cursor === undefined
-      ? Math.max(this.#earliestEndMs, this.#restUntilMs)
-      : this.#restUntilMs
+    const isSweeping = this.#cursor !== undefined
+    return isSweeping ? this.#restUntilMs : Math.max(this.#earliestEndMs, this.#restUntilMs)
   }
 
+  /** Records that a new row may be deleted at `endsAtMs`. */
   noteEnd(endsAtMs: number, nowMs: number): void {
     if (this.#restUntilMs === 0) {
       this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS
@@ -92,12 +92,10 @@ export class ExpirySweeper {
     this.#counted += swept.left
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
-    this.#restUntilMs = nowMs + (swept.next === undefined ? SHARD_SWEEP_REST_MS : 0)
 
-    return {
-      gone: swept.gone.length,
-      counted: swept.next === undefined ? this.#counted : undefined,
-    }
+    const isComplete = swept.next === undefined
+    this.#restUntilMs = isComplete ? nowMs + SHARD_SWEEP_REST_MS : nowMs
+    return { gone: swept.gone.length, counted: isComplete ? this.#counted : undefined }
   }
 
   /**

@@ -16,11 +16,9 @@
 //    its parent with `moved`. Rows that a child has read from it therefore stay valid.
 // 5. The in-memory state mirrors the store. A failed write changes neither.
 
-import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { isRoot, parentOf, SHARD_BITS_MAX } from '../key-space.ts'
+import { isRoot, parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { movedTo } from '../shard-tree.ts'
@@ -28,117 +26,13 @@ import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
 import { isWrite, refusal } from '../types.ts'
 import type { ShardConfig } from './config.ts'
 import { ExpirySweeper } from './expiry.ts'
+import { ShardLoad } from './load.ts'
 import type { ShardGauges } from './monitor.ts'
 import { Quota } from './quota.ts'
-import { Findings, lookupText, View } from './record-view.ts'
-import { decide } from './request-handler.ts'
+import { Findings, lookupId, RecordView } from './record-view.ts'
+import { executeRequest } from './request-handler.ts'
+import { SplitNotifier } from './split-notifier.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } from './types.ts'
-
-// ---- rate limit and load measurement
-
-/**
- * The request rate is averaged over this period. Splits are permanent, so a short burst should not
- * cause one.
- */
-const SHARD_RATE_MS = 60_000
-
-/**
- * For rate limiting, this many keys in a provider list count as one extra request. Each key writes
- * only a single row, which is cheap compared to the overhead of a request.
- */
-const KEYS_OF_A_REQUEST = 32
-
-class Load {
-  readonly #rate: Rate
-  #paidUntilMs = FULL
-  #perSecond = 0
-  #atMs = Number.NEGATIVE_INFINITY
-
-  constructor(perSecond: number) {
-    this.#rate = { perSecond, burst: 2 * perSecond }
-  }
-
-  /**
-   * Charges the requests to the rate limit. Returns undefined if they are accepted. If they are
-   * refused, it returns the number of milliseconds to wait before retrying.
-   */
-  refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
-    let cost = 0
-    for (const request of requests) {
-      cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_OF_A_REQUEST : 1
-    }
-
-    const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
-
-    // Refused requests also count towards the measured load, because they are a sign that the shard
-    // should split.
-    this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
-    this.#atMs = nowMs
-
-    if (!taken.ok) {
-      return taken.retryAfterMs
-    }
-
-    this.#paidUntilMs = taken.paidUntilMs
-    return undefined
-  }
-
-  /**
-   * Returns an exponentially weighted average of the request rate. The average is not inflated if
-   * the clock jumps backwards.
-   */
-  perSecond(nowMs: number): number {
-    return this.#perSecond * Math.exp(Math.min(0, this.#atMs - nowMs) / SHARD_RATE_MS)
-  }
-}
-
-// ---- reporting splits to the parent, with retries until it confirms them
-
-/**
- * Backoff for reporting a split to the parent. Until the report gets through, callers need one
- * extra redirect.
- */
-const SHARD_SPLIT_REPORT_BASE_MS = 2_000
-const SHARD_SPLIT_REPORT_MAX_MS = 300_000
-
-class SplitNotifier {
-  readonly #unreported = new Set<string>()
-  #atMs = 0
-  #tries = 0
-
-  get atMs(): number {
-    return this.#unreported.size === 0 ? NEVER : this.#atMs
-  }
-
-  add(prefix: string): void {
-    this.#unreported.add(prefix)
-    this.#tries = 0
-    this.#atMs = 0
-  }
-
-  /** Returns the splits to report now, and schedules the next report. */
-  due(nowMs: number): string[] {
-    if (this.atMs > nowMs) {
-      return []
-    }
-
-    this.postpone(nowMs)
-    return [...this.#unreported]
-  }
-
-  acknowledged(prefixes: readonly string[]): void {
-    for (const prefix of prefixes) {
-      this.#unreported.delete(prefix)
-    }
-
-    this.#tries = 0
-  }
-
-  postpone(nowMs: number): void {
-    this.#atMs =
-      nowMs + backoffMs(this.#tries++, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
-  }
-}
 
 /**
  * Maximum number of requests in one call. Their answers total at most 16 MiB, half of the RPC size
@@ -155,28 +49,35 @@ export const SHARD_HELD_MAX = 1_024
  * record expired during the first.
  */
 const SHARD_ROUNDS_MAX = 3
-/**
- * The `retryAfterMs` of requests that fail because of the parent or the store.
- */
+/** The `retryAfterMs` of requests that fail because of the parent or the store. */
 export const SHARD_RETRY_MS = 250
 
 /**
  * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have
  * rows. `drained`: it has no rows left, or this is a root shard.
  */
-type Parent = 'unknown' | 'split' | 'drained'
+type ParentState = 'unknown' | 'split' | 'drained'
 
-interface Held<Origin, Child> {
-  readonly of:
-    | {
-        readonly kind: 'outside'
-        readonly origin: Origin
-        readonly requests: readonly ShardRequest[]
-      }
-    | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
+/** A call from a Worker with requests, or from a child shard with lookups. */
+type Call<Origin, Child> =
+  | {
+      readonly kind: 'outside'
+      readonly origin: Origin
+      readonly requests: readonly ShardRequest[]
+    }
+  | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
+
+/** A call that has not been answered yet, with what the parent has contributed to it so far. */
+interface PendingCall<Origin, Child> {
+  readonly of: Call<Origin, Child>
   readonly findings: Findings
   lookups: readonly ShardLookup[]
   rounds: number
+}
+
+/** Returns how many requests a call counts as, towards `SHARD_HELD_MAX`. */
+function countRequests(call: Call<unknown, unknown>): number {
+  return call.kind === 'outside' ? call.requests.length : 1
 }
 
 export interface ShardStats {
@@ -196,21 +97,22 @@ export class ShardMachine<Origin, Child>
   readonly #store: ShardStore
   readonly #config: ShardConfig
   readonly #selection: ProviderSelection
-  readonly #load: Load
+  readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
   readonly #notifier: SplitNotifier
   readonly #splits = new Set<string>()
-  readonly #held = new Map<number, Held<Origin, Child>>()
+  readonly #pendingCalls = new Map<number, PendingCall<Origin, Child>>()
   #heldRequests = 0
   #token = 0
-  #parent: Parent
+  #parent: ParentState
   #isDrained: boolean
   #drainedAtMs = NEVER
   #records: number
   /** True if the shard has been written to since its size was last checked. */
   #hasGrown = true
-  #recordsWritten: number
-  readonly #writtenEvery: number
+  /** The row count in the store, which is updated after a change of `#storeCountEvery` rows. */
+  #storedCount: number
+  readonly #storeCountEvery: number
   #isCounted = false
   #effects: ShardEffect<Origin, Child>[] = []
 
@@ -220,14 +122,14 @@ export class ShardMachine<Origin, Child>
     this.#store = store
     this.#config = config
     this.#selection = new ProviderSelection(random)
-    this.#load = new Load(config.DHT_REQUESTS_PER_SECOND)
+    this.#load = new ShardLoad(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
     this.#notifier = new SplitNotifier()
 
     const state = store.state()
     this.#records = state.records
-    this.#recordsWritten = state.records
-    this.#writtenEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
+    this.#storedCount = state.records
+    this.#storeCountEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
     this.#parent = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
     this.#isDrained = state.isDrained
 
@@ -262,9 +164,9 @@ export class ShardMachine<Origin, Child>
    * errors.
    */
   gauges(): ShardGauges {
-    // The stored row count may be off by up to `#writtenEvery`. That error is too large for a small
+    // The stored row count may be off by up to `#storeCountEvery`. That error is too large for a small
     // shard, so a small shard counts its rows once.
-    if (!this.#isCounted && this.#records < 8 * this.#writtenEvery) {
+    if (!this.#isCounted && this.#records < 8 * this.#storeCountEvery) {
       this.#records = this.#store.counted()
     }
 
@@ -298,7 +200,7 @@ export class ShardMachine<Origin, Child>
         break
       }
       case 'parentAnswered':
-        this.#parentAnswered(input.token, input.answer, nowMs)
+        this.#onParentAnswer(input.token, input.answer, nowMs)
         break
       case 'childSplit':
         this.#noteSplits(input.prefixes, nowMs)
@@ -316,7 +218,7 @@ export class ShardMachine<Origin, Child>
   }
 
   get #parentPrefix(): string {
-    return parentOf(this.#prefix) ?? ''
+    return parentPrefix(this.#prefix) ?? ''
   }
 
   #moved(): Moved {
@@ -351,31 +253,27 @@ export class ShardMachine<Origin, Child>
    * Answers the requests if no data is needed from the parent. If data is needed, it queries the
    * parent and holds the requests until the reply arrives.
    */
-  #answerOrHold(held: Held<Origin, Child>, nowMs: number): void {
+  #answerOrHold(held: PendingCall<Origin, Child>, nowMs: number): void {
     const { of } = held
-    const hasMoved =
-      of.kind === 'outside' ? this.isSplit : this.#parent !== 'unknown' && !this.isSplit
+
+    // A child's keys are ours for as long as we have not split, so such a child is redirected.
+    const isKnownLeaf = this.#parent !== 'unknown' && !this.isSplit
+    const hasMoved = of.kind === 'outside' ? this.isSplit : isKnownLeaf
     if (hasMoved) {
       return this.#reject(held, this.#moved())
     }
 
-    const view = new View(
-      this.#store,
-      this.#prefix,
-      held.findings,
-      this.#parent !== 'drained',
-      nowMs,
-    )
+    const hasParent = this.#parent !== 'drained'
+    const view = new RecordView(this.#store, this.#prefix, held.findings, hasParent, nowMs)
+    const missing = this.#missingLookups(of, view)
 
-    const missing = this.#missing(of, view)
-    if (
-      missing.length === 0 &&
-      (this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit))
-    ) {
+    // Only the parent's split proves that this shard is in use, unless it has split itself.
+    const isInUse = this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit)
+    if (missing.length === 0 && isInUse) {
       return this.#answer(held, view, nowMs)
     }
 
-    const size = of.kind === 'outside' ? of.requests.length : 1
+    const size = countRequests(of)
     if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
       return this.#reject(held)
     }
@@ -384,12 +282,12 @@ export class ShardMachine<Origin, Child>
     held.lookups = missing
 
     const token = this.#token++
-    this.#held.set(token, held)
+    this.#pendingCalls.set(token, held)
     this.#heldRequests += size
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups: missing })
   }
 
-  #missing(of: Held<Origin, Child>['of'], view: View): ShardLookup[] {
+  #missingLookups(of: Call<Origin, Child>, view: RecordView): ShardLookup[] {
     if (of.kind === 'child') {
       return of.lookups.filter((lookup) => view.isMissing(lookup))
     }
@@ -397,14 +295,14 @@ export class ShardMachine<Origin, Child>
     const missing = new Map<string, ShardLookup>()
     for (const request of of.requests) {
       for (const lookup of view.missingFor(request)) {
-        missing.set(lookupText(lookup), lookup)
+        missing.set(lookupId(lookup), lookup)
       }
     }
 
     return [...missing.values()]
   }
 
-  #answer({ of }: Held<Origin, Child>, view: View, nowMs: number): void {
+  #answer({ of }: PendingCall<Origin, Child>, view: RecordView, nowMs: number): void {
     if (of.kind === 'child') {
       const findings = of.lookups.map((lookup) => view.find(lookup))
       const isDrained =
@@ -426,27 +324,32 @@ export class ShardMachine<Origin, Child>
    * Executes the requests in order, in one transaction. Returns undefined if the store failed, in
    * which case nothing has changed.
    */
-  #decide(requests: readonly ShardRequest[], view: View, nowMs: number): ShardAnswer[] | undefined {
-    const [prefix, store] = [this.#prefix, this.#store]
+  #decide(
+    requests: readonly ShardRequest[],
+    view: RecordView,
+    nowMs: number,
+  ): ShardAnswer[] | undefined {
+    const prefix = this.#prefix
+    const store = this.#store
     const quota = new Quota(store, this.#config)
     const isFull = this.#isAtMaxDepth && this.#isTooBig
 
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
     // cost more than the read itself.
-    const isWritten = requests.some(isWrite)
+    const hasWrites = requests.some(isWrite)
     const decideAll = () => {
       const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
-      const decided = requests.map((request) => decide(context, request))
+      const decided = requests.map((request) => executeRequest(context, request))
       quota.flush()
-      this.#writeRecords(this.#records + quota.records)
+      this.#storeCountIfDue(this.#records + quota.records)
 
       return decided
     }
 
     try {
-      const answers = isWritten ? store.atomically(decideAll) : decideAll()
+      const answers = hasWrites ? store.atomically(decideAll) : decideAll()
       this.#records += quota.records
-      this.#hasGrown ||= isWritten
+      this.#hasGrown ||= hasWrites
 
       for (const answer of answers) {
         if (answer.kind === 'stored' && answer.isNew) {
@@ -469,7 +372,7 @@ export class ShardMachine<Origin, Child>
    * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that
    * the parent is unreachable, or that too many requests are already waiting for the parent.
    */
-  #reject({ of }: Held<Origin, Child>, moved?: Moved): void {
+  #reject({ of }: PendingCall<Origin, Child>, moved?: Moved): void {
     if (of.kind === 'outside') {
       this.#answerAll(of.origin, of.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
     } else {
@@ -479,15 +382,14 @@ export class ShardMachine<Origin, Child>
 
   // ---- the parent -------------------------------------------------------------------------------
 
-  #parentAnswered(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
-    const held = this.#held.get(token)
+  #onParentAnswer(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
+    const held = this.#pendingCalls.get(token)
     if (held === undefined) {
       return
     }
 
-    this.#held.delete(token)
-    const { of } = held
-    this.#heldRequests -= of.kind === 'outside' ? of.requests.length : 1
+    this.#pendingCalls.delete(token)
+    this.#heldRequests -= countRequests(held.of)
 
     if (answer?.kind !== 'split') {
       return this.#reject(held, answer)
@@ -502,17 +404,17 @@ export class ShardMachine<Origin, Child>
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
     if (answer.isDrained && this.#parent === 'split') {
-      this.#parentIsDrained()
+      this.#markParentDrained()
     }
 
     this.#answerOrHold(held, nowMs)
     this.#splitIfDue(nowMs)
   }
 
-  #parentIsDrained(): void {
+  #markParentDrained(): void {
     this.#parent = 'drained'
     if (this.#store.exists) {
-      this.#change(() => this.#writeState(this.#records))
+      this.#tryWrite(() => this.#writeState(this.#records))
     }
   }
 
@@ -528,16 +430,15 @@ export class ShardMachine<Origin, Child>
       return this.#notifier.postpone(nowMs)
     }
 
-    this.#change(() =>
-      this.#store.atomically(() => {
-        for (const split of this.#store.splits()) {
-          if (prefixes.includes(split.prefix)) {
-            this.#store.putSplit({ ...split, reported: true })
-          }
+    const markReported = () => {
+      for (const split of this.#store.splits()) {
+        if (prefixes.includes(split.prefix)) {
+          this.#store.putSplit({ ...split, reported: true })
         }
-      }),
-    )
+      }
+    }
 
+    this.#tryWrite(() => this.#store.atomically(markReported))
     this.#notifier.acknowledged(prefixes)
   }
 
@@ -565,7 +466,7 @@ export class ShardMachine<Origin, Child>
     this.#hasGrown = isTooBig
 
     if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND) {
-      this.#change(() => this.#noteSplits([this.#prefix], nowMs))
+      this.#tryWrite(() => this.#noteSplits([this.#prefix], nowMs))
     }
   }
 
@@ -574,23 +475,23 @@ export class ShardMachine<Origin, Child>
    * the child will report the split again.
    */
   #noteSplits(prefixes: readonly string[], nowMs: number): void {
-    const fresh = prefixes.filter(
+    const newSplits = prefixes.filter(
       (prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix),
     )
-    if (fresh.length === 0) {
+    if (newSplits.length === 0) {
       return
     }
 
     const reported = isRoot(this.#prefix)
     this.#store.atomically(() => {
-      for (const prefix of fresh) {
+      for (const prefix of newSplits) {
         this.#store.putSplit({ prefix, atMs: nowMs, reported })
       }
 
       this.#writeState(this.#records)
     })
 
-    for (const prefix of fresh) {
+    for (const prefix of newSplits) {
       this.#splits.add(prefix)
 
       if (!reported) {
@@ -617,20 +518,20 @@ export class ShardMachine<Origin, Child>
     }
 
     try {
-      const done = this.#sweeper.next(nowMs)
-      this.#records = Math.max(0, this.#records - done.gone)
+      const swept = this.#sweeper.next(nowMs)
+      this.#records = Math.max(0, this.#records - swept.gone)
 
-      if (done.counted === undefined) {
+      if (swept.counted === undefined) {
         return
       }
 
-      this.#records = done.counted
+      this.#records = swept.counted
 
-      if (this.isSplit && done.counted === 0) {
+      if (this.isSplit && swept.counted === 0) {
         this.#isDrained = true
       }
 
-      this.#change(() => this.#writeState(this.#records))
+      this.#tryWrite(() => this.#writeState(this.#records))
     } catch (error) {
       this.#sweeper.restart(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })
@@ -644,20 +545,21 @@ export class ShardMachine<Origin, Child>
       isDrained: this.#isDrained,
     })
 
-    this.#recordsWritten = records
+    this.#storedCount = records
   }
 
   /**
    * Persists the row count only after it has changed substantially, because persisting every change
    * would double the cost of a `put`.
    */
-  #writeRecords(records: number): void {
-    if (Math.abs(records - this.#recordsWritten) >= this.#writtenEvery) {
+  #storeCountIfDue(records: number): void {
+    if (Math.abs(records - this.#storedCount) >= this.#storeCountEvery) {
       this.#writeState(records)
     }
   }
 
-  #change(work: () => void): void {
+  /** Runs a write, and reports a failure of the store as an effect. */
+  #tryWrite(work: () => void): void {
     try {
       work()
     } catch (error) {

@@ -41,8 +41,8 @@ export class ShardMonitor {
   }
 
   answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
-    for (const [at, request] of requests.entries()) {
-      const answer = answers[at]
+    for (const [index, request] of requests.entries()) {
+      const answer = answers[index]
 
       // A redirected request is counted by the shard that ends up handling it.
       if (answer === undefined || answer.kind === 'moved') {

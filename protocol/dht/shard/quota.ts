@@ -23,17 +23,17 @@ interface Account {
   usage: ShardUsage
 }
 
-interface Uses {
+interface HeadReferences {
   readonly head: HeadRow
   readonly before: number
-  now: number
+  current: number
 }
 
 export class Quota {
   readonly #store: ShardStore
   readonly #config: ShardConfig
   readonly #accounts = new Map<string, Account>()
-  readonly #heads = new Map<string, Uses>()
+  readonly #heads = new Map<string, HeadReferences>()
   /** The change in the number of rows. */
   records = 0
 
@@ -48,7 +48,7 @@ export class Quota {
     }
 
     const shares = owner.length === 0 ? SHARD_ANONYMOUS_SHARES : 1
-    const { usage } = this.#account(owner)
+    const { usage } = this.#getAccount(owner)
 
     if (isSource(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
@@ -60,35 +60,36 @@ export class Quota {
     )
   }
 
+  /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
   note(owner: Uint8Array, records: number, bytes: number): void {
     this.records += records
     this.#charge(owner, records, bytes)
   }
 
   hasHead(id: Uint8Array): boolean {
-    return (this.#uses(id)?.now ?? 0) > 0
+    return (this.#findReferences(id)?.current ?? 0) > 0
   }
 
   chargeHead(head: HeadRow, rows: number): void {
-    const uses = this.#uses(head.id) ?? { head, before: 0, now: 0 }
+    const uses = this.#findReferences(head.id) ?? { head, before: 0, current: 0 }
     this.#heads.set(keyText(head.id), uses)
 
-    if (uses.now === 0) {
+    if (uses.current === 0) {
       this.#charge(head.peer, 0, bytesOfRecord(head))
     }
 
-    uses.now += rows
+    uses.current += rows
   }
 
   releaseHead(id: Uint8Array, rows: number): void {
-    const uses = this.#uses(id)
+    const uses = this.#findReferences(id)
     if (uses === undefined) {
       return
     }
 
-    uses.now -= rows
+    uses.current -= rows
 
-    if (uses.now === 0) {
+    if (uses.current === 0) {
       this.#charge(uses.head.peer, 0, -bytesOfRecord(uses.head))
     }
   }
@@ -100,16 +101,16 @@ export class Quota {
       }
     }
 
-    for (const { head, before, now } of this.#heads.values()) {
-      if (before === 0 && now > 0) {
-        this.#store.putHead(head, now)
-      } else if (before !== now) {
-        this.#store.setUses(head.id, now)
+    for (const { head, before, current } of this.#heads.values()) {
+      if (before === 0 && current > 0) {
+        this.#store.putHead(head, current)
+      } else if (before !== current) {
+        this.#store.setUses(head.id, current)
       }
     }
   }
 
-  #account(owner: Uint8Array): Account {
+  #getAccount(owner: Uint8Array): Account {
     const key = keyText(owner)
     const known = this.#accounts.get(key)
     if (known !== undefined) {
@@ -117,19 +118,19 @@ export class Quota {
     }
 
     const usage = this.#store.usage(owner)
-    const made = { owner, before: usage, usage }
-    this.#accounts.set(key, made)
+    const account = { owner, before: usage, usage }
+    this.#accounts.set(key, account)
 
-    return made
+    return account
   }
 
   #charge(owner: Uint8Array, records: number, bytes: number): void {
-    const account = this.#account(owner)
+    const account = this.#getAccount(owner)
     const { usage } = account
     account.usage = { records: usage.records + records, bytes: usage.bytes + bytes }
   }
 
-  #uses(id: Uint8Array): Uses | undefined {
+  #findReferences(id: Uint8Array): HeadReferences | undefined {
     const key = keyText(id)
     const known = this.#heads.get(key)
     if (known !== undefined) {
@@ -141,7 +142,7 @@ export class Quota {
       return undefined
     }
 
-    const uses = { head, before: head.uses, now: head.uses }
+    const uses = { head, before: head.uses, current: head.uses }
     this.#heads.set(key, uses)
     return uses
   }

@@ -3,17 +3,10 @@
 // replace that row.
 
 import { NO_BYTES } from '../../core/base/units.ts'
-import {
-  compareDistance,
-  firstBelow,
-  KEY_BITS,
-  keyBelow,
-  keyText,
-  sharedBits,
-} from '../key-space.ts'
+import { compareDistance, keyText } from '../key-space.ts'
 import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key, ShardRequest } from '../types.ts'
-
+import { nearestKeys } from './nearest-keys.ts'
 import {
   type Finding,
   type HeadRow,
@@ -30,20 +23,20 @@ export class Findings {
   readonly #findings = new Map<string, Finding>()
 
   add(lookups: readonly ShardLookup[], findings: readonly Finding[]): void {
-    for (const [at, lookup] of lookups.entries()) {
-      const finding = findings[at]
+    for (const [index, lookup] of lookups.entries()) {
+      const finding = findings[index]
       if (finding !== undefined) {
-        this.#findings.set(lookupText(lookup), finding)
+        this.#findings.set(lookupId(lookup), finding)
       }
     }
   }
 
   get(lookup: ShardLookup): Finding | undefined {
-    return this.#findings.get(lookupText(lookup))
+    return this.#findings.get(lookupId(lookup))
   }
 }
 
-export function lookupText(lookup: ShardLookup): string {
+export function lookupId(lookup: ShardLookup): string {
   switch (lookup.kind) {
     case 'record':
       return `${lookup.slot}${lookup.withBytes ? '+' : '-'}${keyText(lookup.key)}`
@@ -56,7 +49,7 @@ export function lookupText(lookup: ShardLookup): string {
   }
 }
 
-export class View {
+export class RecordView {
   readonly #store: ShardStore
   readonly #prefix: string
   readonly #findings: Findings
@@ -94,6 +87,7 @@ export class View {
     }
   }
 
+  /** Returns true if the parent still has to be asked for this lookup. */
   isMissing(lookup: ShardLookup): boolean {
     if (!this.#hasParent || this.#findings.get(lookup) !== undefined) {
       return false
@@ -241,9 +235,12 @@ export class View {
    */
   recordHidesUntilMs(slot: Slot, key: Key): number {
     const own = this.ownRecord(slot, key)
-    return (
-      own?.endsAtMs ?? this.#findings.get(recordLookup(slot, key))?.records[0]?.expiresAtMs ?? 0
-    )
+    if (own !== undefined) {
+      return own.endsAtMs
+    }
+
+    const inherited = this.#findings.get(recordLookup(slot, key))?.records[0]
+    return inherited?.expiresAtMs ?? 0
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
@@ -252,17 +249,18 @@ export class View {
       return isLive(own, this.#nowMs) ? own : undefined
     }
 
-    const theirs = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
-    return isLive(theirs, this.#nowMs) ? theirs : undefined
+    const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
+    return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
   providerHidesUntilMs(key: Key, peer: Uint8Array): number {
     const own = this.ownProvider(key, peer)
-    return (
-      own?.endsAtMs ??
-      this.#findings.get({ kind: 'provider', key, peer })?.providers[0]?.expiresAtMs ??
-      0
-    )
+    if (own !== undefined) {
+      return own.endsAtMs
+    }
+
+    const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
+    return inherited?.expiresAtMs ?? 0
   }
 
   #record(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
@@ -271,18 +269,19 @@ export class View {
       return isLive(own, this.#nowMs) ? own : undefined
     }
 
-    const theirs = this.#findings.get(lookup)?.records[0]
-    return isLive(theirs, this.#nowMs) ? theirs : undefined
+    const inherited = this.#findings.get(lookup)?.records[0]
+    return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
   #providers(lookup: ShardLookup & { readonly kind: 'providers' }): Finding {
     const own = this.#store.providers(lookup.key)
     const peers = new Set(own.map(({ peer }) => keyText(peer)))
-    const theirs = this.#findings.get(lookup) ?? NOTHING
-    const older = theirs.providers.filter(({ peer }) => !peers.has(keyText(peer)))
+    const inherited = this.#findings.get(lookup) ?? NOTHING
+    const older = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
     const providers = [...own, ...older].filter((row) => isLive(row, this.#nowMs))
-    const heads = new Map<string, HeadRow>(theirs.heads.map((head) => [keyText(head.id), head]))
 
+    // Collect the signed heads of these providers, from the parent's answer or from our own store.
+    const heads = new Map<string, HeadRow>(inherited.heads.map((head) => [keyText(head.id), head]))
     for (const { head } of own) {
       const stored = heads.has(keyText(head)) ? undefined : this.#store.head(head)
       if (stored !== undefined) {
@@ -304,7 +303,7 @@ export class View {
       this.#store.announced(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []
 
-    for (const key of nearest(prefix, target, DHT_CLOSEST_MAX, scan)) {
+    for (const key of nearestKeys(prefix, target, DHT_CLOSEST_MAX, scan)) {
       const row = this.#store.record('announcement', key)
       if (row !== undefined) {
         rows.push(row)
@@ -335,47 +334,4 @@ function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'rec
 
 function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number): boolean {
   return row !== undefined && row.expiresAtMs > nowMs
-}
-
-/**
- * Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning
- * down.
- */
-export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
-
-/**
- * Returns the keys with the given prefix that are closest to the target by XOR distance, closest
- * first. The target does not need to have that prefix.
- */
-export function nearest(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
-  const found: Key[] = []
-  let depth = prefix.length
-  let aim = keyBelow(firstBelow(prefix), depth, target)
-  let wanted = limit
-  while (wanted > 0) {
-    const above = scan(aim, keyBelow(aim, depth, 1), 'up', wanted)
-    const below = scan(aim, keyBelow(aim, depth, 0), 'down', wanted)
-    const around = [...above, ...below].sort((a, b) => compareDistance(a, b, aim))
-    const isAll = above.length < wanted && below.length < wanted
-    const last = around[wanted - 1]
-    const shared = last === undefined ? KEY_BITS : sharedBits(last, aim)
-    if (isAll || shared === KEY_BITS) {
-      found.push(...around.slice(0, wanted))
-      break
-    }
-
-    // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than
-    // any others.
-    const nearer = around.filter((key) => sharedBits(key, aim) > shared)
-    found.push(...nearer)
-    wanted -= nearer.length
-
-    // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not
-    // change their order by distance, and moves the next scan into their range.
-    aim = aim.slice()
-    aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
-    depth = shared + 1
-  }
-
-  return found
 }

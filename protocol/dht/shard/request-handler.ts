@@ -2,121 +2,22 @@
 // already holds everything that is needed from the parent.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
-import { compareBytes, hasPrefix, keyText, rootOf } from '../key-space.ts'
+import { hasPrefix, keyText, rootPrefix } from '../key-space.ts'
 import { DHT_CLOSEST_MAX, DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'
-import { SIGNATURE_BYTES } from '../records/layout.ts'
 import type {
   ClosestEntry,
   ProvidedHead,
   ProvidedKey,
   ShardAnswer,
   ShardRequest,
-  StoredRecord,
 } from '../types.ts'
 import { expiryOf, refusal } from '../types.ts'
 import { bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
-import type { View } from './record-view.ts'
+import type { RecordView } from './record-view.ts'
+import { compareRows, isWorthWriting, toRecordRow } from './replacement.ts'
 import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
-
-// ---- replacing and refreshing records
-//
-// Writing a row costs a thousand times as much as reading one, and peers refresh their records
-// constantly. A refresh is therefore skipped while the stored record still has enough lifetime
-// left.
-
-// The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
-const TIMES_AT = 16
-const TIMES_END = 28
-
-/** Returns the row of a new record. The caller may set a later `endsAtMs`. */
-function rowOf(record: StoredRecord, owner: Uint8Array | undefined, nowMs: number): RecordRow {
-  const expiresAtMs = endOf(record, nowMs)
-  const isValue = record.kind === 'value'
-  return {
-    slot: record.kind,
-    key: record.key,
-    owner: owner ?? NO_BYTES,
-    sequence: isValue ? 0n : record.sequence,
-    digest: isValue ? NO_BYTES : record.digest,
-    expiresAtMs,
-    endsAtMs: expiresAtMs,
-    bytes: record.bytes,
-  }
-}
-
-function endOf(record: StoredRecord, nowMs: number): number {
-  switch (record.kind) {
-    case 'value':
-      return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MAX.value)
-    case 'ipns':
-      return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
-    default:
-      return Math.min(expiryOf(record), nowMs + DHT_TTL_MS_MAX[record.kind])
-  }
-}
-
-/**
- * `leave` means that the stored record has the same content and enough lifetime left, so nothing
- * needs to be written.
- */
-type WriteVerdict = 'write' | 'leave' | 'stale'
-
-/** Compares a new row with the stored one. The stored row must not have expired. */
-function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
-  if (next.sequence !== existing.sequence) {
-    return next.sequence > existing.sequence ? 'write' : 'stale'
-  }
-
-  const order = compareBytes(next.digest, existing.digest)
-  if (
-    next.slot === 'value' ||
-    (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes))
-  ) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
-  }
-
-  if (order === 0) {
-    return 'leave'
-  }
-
-  // IPNS republishes a record with the same sequence number and a later expiry.
-  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
-  }
-
-  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) {
-    return 'stale'
-  }
-
-  return order > 0 ? 'write' : 'stale'
-}
-
-/**
- * Returns true if a refresh extends the record, and the stored record has at most a quarter of the
- * new lifetime left.
- */
-function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number): boolean {
-  return nextEndMs > existingEndMs && (existingEndMs - nowMs) * 4 <= nextEndMs - nowMs
-}
-
-/** Returns true if two records differ at most in their creation time, TTL and signature. */
-function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
-  if (a.length !== b.length) {
-    return false
-  }
-
-  const end = a.length - SIGNATURE_BYTES
-  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1) {
-    if (a[at] !== b[at]) {
-      return false
-    }
-  }
-
-  return true
-}
 
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
@@ -129,7 +30,7 @@ export const SHARD_PROVIDERS_MAX = 64
 export interface ShardContext {
   readonly store: ShardStore
   readonly quota: Quota
-  readonly view: View
+  readonly view: RecordView
   readonly selection: ProviderSelection
   readonly prefix: string
   /** The shard is too large, and cannot split further. */
@@ -137,10 +38,10 @@ export interface ShardContext {
   readonly nowMs: number
 }
 
-export function decide(context: ShardContext, request: ShardRequest): ShardAnswer {
-  const elsewhere = misplaced(context.prefix, request)
-  if (elsewhere !== undefined) {
-    return elsewhere
+export function executeRequest(context: ShardContext, request: ShardRequest): ShardAnswer {
+  const redirect = redirectIfMisplaced(context.prefix, request)
+  if (redirect !== undefined) {
+    return redirect
   }
 
   switch (request.kind) {
@@ -164,12 +65,12 @@ export function decide(context: ShardContext, request: ShardRequest): ShardAnswe
       })
 
       const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
-      return { kind: 'closest', records: records.slice(0, limit).map(closestEntry) }
+      return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
     }
   }
 }
 
-function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
+function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
   return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
 }
 
@@ -177,20 +78,20 @@ function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
  * Returns a redirect to the key's root shard if any key in the request does not belong to this
  * shard.
  */
-function misplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
-  for (const key of keysOf(request)) {
+function redirectIfMisplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
+  for (const key of requestKeys(request)) {
     if (hasPrefix(prefix, key)) {
       continue
     }
 
-    const root = rootOf(key)
+    const root = rootPrefix(key)
     return { kind: 'moved', prefix: root, version: 0, leaves: [root] }
   }
 
   return undefined
 }
 
-function* keysOf(request: ShardRequest): Iterable<Uint8Array> {
+function* requestKeys(request: ShardRequest): Iterable<Uint8Array> {
   if (request.kind === 'put') {
     yield request.record.key
   } else if (request.kind === 'get' || request.kind === 'providers') {
@@ -217,13 +118,13 @@ function put(
   { record, owner, source }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
   const { quota, view, nowMs } = context
-  const next = rowOf(record, source ?? owner, nowMs)
+  const next = toRecordRow(record, source ?? owner, nowMs)
   if (next.expiresAtMs <= nowMs) {
     return refusal('expired')
   }
 
   const existing = view.recordToReplace(next.slot, next.key)
-  const verdict = existing === undefined ? 'write' : compare(next, existing, nowMs)
+  const verdict = existing === undefined ? 'write' : compareRows(next, existing, nowMs)
   if (verdict === 'stale') {
     return refusal('stale')
   }
@@ -232,23 +133,25 @@ function put(
     return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
   }
 
-  const before = view.ownRecord(next.slot, next.key)
-  if (before === undefined && context.isFull) {
+  const replaced = view.ownRecord(next.slot, next.key)
+  if (replaced === undefined && context.isFull) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
 
-  const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
-  const more =
-    bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
-  if (!quota.canStore(next.owner, isSameOwner ? 0 : 1, more)) {
+  // Replacing one's own row costs only the difference in size.
+  const isSameOwner = replaced !== undefined && equalBytes(replaced.owner, next.owner)
+  const addedRows = isSameOwner ? 0 : 1
+  const addedBytes = bytesOfRecord(next) - (isSameOwner ? bytesOfRecord(replaced) : 0)
+  if (!quota.canStore(next.owner, addedRows, addedBytes)) {
     return refusal('over-quota')
   }
 
-  if (before !== undefined) {
-    quota.note(before.owner, -1, -bytesOfRecord(before))
+  if (replaced !== undefined) {
+    quota.note(replaced.owner, -1, -bytesOfRecord(replaced))
   }
 
   quota.note(next.owner, 1, bytesOfRecord(next))
+
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
   view.putRecord({ ...next, endsAtMs })
 
@@ -260,24 +163,23 @@ function providers(
   request: ShardRequest & { readonly kind: 'providers' },
 ): ShardAnswer {
   const found = view.find({ kind: 'providers', key: request.key })
-  const chosen = selection.sample(
-    found.providers,
-    Math.min(request.limit, SHARD_PROVIDERS_MAX),
-    request.near,
-  )
+  const limit = Math.min(request.limit, SHARD_PROVIDERS_MAX)
+  const chosen = selection.sample(found.providers, limit, request.near)
 
+  // Providers refer to their signed head by its index, so that each head is sent only once.
   const heads: Uint8Array[] = []
   const headIndexes = new Map<string, number>()
   const entries = chosen.flatMap((row) => {
     const id = keyText(row.head)
     let head = headIndexes.get(id)
     if (head === undefined) {
-      const bytes = found.heads.find((each) => keyText(each.id) === id)?.bytes
+      const bytes = found.heads.find((candidate) => keyText(candidate.id) === id)?.bytes
       if (bytes === undefined) {
         return []
       }
 
-      head = heads.push(bytes) - 1
+      head = heads.length
+      heads.push(bytes)
       headIndexes.set(id, head)
     }
 
@@ -288,12 +190,12 @@ function providers(
   return { kind: 'providers', heads, providers: entries }
 }
 
-interface Planned {
+interface PlannedWrite {
   readonly row: ProviderRow
   /** The shard's existing row for the same peer, even if it has expired. */
-  readonly before: ProviderRow | undefined
+  readonly replaced: ProviderRow | undefined
   /** The provider to evict in order to make room. */
-  readonly out: ProviderRow | undefined
+  readonly evicted: ProviderRow | undefined
 }
 
 /**
@@ -310,11 +212,12 @@ function provide(
     return refusal('expired')
   }
 
-  const planned: Planned[] = []
-  let [accepted, firstEndMs] = [0, Number.POSITIVE_INFINITY]
+  const planned: PlannedWrite[] = []
+  let accepted = 0
+  let firstEndMs = Number.POSITIVE_INFINITY
 
-  for (const each of unique(request.keys)) {
-    const existing = context.view.provider(each.key, head.peer)
+  for (const provided of distinctKeys(request.keys)) {
+    const existing = context.view.provider(provided.key, head.peer)
     if (existing !== undefined && existing.createdMs > head.createdMs) {
       continue
     }
@@ -322,7 +225,7 @@ function provide(
     const isFresh =
       existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
     if (!isFresh) {
-      planned.push(planFor(context, head, each, expiresAtMs))
+      planned.push(planWrite(context, head, provided, expiresAtMs))
     }
 
     accepted++
@@ -333,27 +236,26 @@ function provide(
     return refusal('stale')
   }
 
-  const rejected = planned.length === 0 ? undefined : write(context, head, planned)
-  return (
-    rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, accepted }
-  )
+  const isNew = planned.length > 0
+  const rejected = isNew ? writeProviders(context, head, planned) : undefined
+  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew, accepted }
 }
 
-function planFor(
+function planWrite(
   { store, view, selection, nowMs }: ShardContext,
   head: ProvidedHead,
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
-): Planned {
-  const before = view.ownProvider(key, head.peer)
-  let out: ProviderRow | undefined
+): PlannedWrite {
+  const replaced = view.ownProvider(key, head.peer)
+  let evicted: ProviderRow | undefined
 
-  if (before === undefined) {
+  if (replaced === undefined) {
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
       // An expired row is evicted even though it may still be hiding an older row in the parent.
       const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
-      out = byPeer.get(selection.toEvict(byPeer, nowMs))
+      evicted = byPeer.get(selection.toEvict(byPeer, nowMs))
     }
   }
 
@@ -361,26 +263,27 @@ function planFor(
   const endsAtMs = Math.max(expiresAtMs, view.providerHidesUntilMs(key, peer))
   return {
     row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs },
-    before,
-    out,
+    replaced,
+    evicted,
   }
 }
 
 /**
  * Writes all planned rows. If they would exceed a limit, it writes nothing and returns a refusal.
  */
-function write(
+function writeProviders(
   { view, quota, isFull }: ShardContext,
   head: ProvidedHead,
-  planned: readonly Planned[],
+  planned: readonly PlannedWrite[],
 ): ShardAnswer | undefined {
-  let [records, bytes] = [0, quota.hasHead(head.id) ? 0 : bytesOfRecord(head)]
-  for (const { row, before } of planned) {
-    if (before === undefined) {
+  let records = 0
+  let bytes = quota.hasHead(head.id) ? 0 : bytesOfRecord(head)
+  for (const { row, replaced } of planned) {
+    if (replaced === undefined) {
       records++
     }
 
-    bytes += bytesOfProvider(row) - (before === undefined ? 0 : bytesOfProvider(before))
+    bytes += bytesOfProvider(row) - (replaced === undefined ? 0 : bytesOfProvider(replaced))
   }
 
   if (isFull && records > 0) {
@@ -393,18 +296,18 @@ function write(
 
   quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
 
-  for (const { row, before, out } of planned) {
-    for (const gone of [before, out]) {
-      if (gone === undefined) {
+  for (const { row, replaced, evicted } of planned) {
+    for (const removed of [replaced, evicted]) {
+      if (removed === undefined) {
         continue
       }
 
-      quota.note(gone.peer, -1, -bytesOfProvider(gone))
-      quota.releaseHead(gone.head, 1)
+      quota.note(removed.peer, -1, -bytesOfProvider(removed))
+      quota.releaseHead(removed.head, 1)
     }
 
-    if (out !== undefined) {
-      view.removeProvider(out)
+    if (evicted !== undefined) {
+      view.removeProvider(evicted)
     }
 
     quota.note(row.peer, 1, bytesOfProvider(row))
@@ -414,6 +317,6 @@ function write(
   return undefined
 }
 
-function unique(keys: readonly ProvidedKey[]): Iterable<ProvidedKey> {
-  return new Map(keys.map((each) => [keyText(each.key), each])).values()
+function distinctKeys(keys: readonly ProvidedKey[]): Iterable<ProvidedKey> {
+  return new Map(keys.map((provided) => [keyText(provided.key), provided])).values()
 }

@@ -50,22 +50,29 @@ export async function relayKeys(
   secret: Uint8Array,
   { network, name, tag }: TopicAddress,
 ): Promise<RelayKeys> {
-  const derive = (purpose: string, ...about: readonly unknown[]) =>
-    hash.hmac(
-      secret,
-      utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`),
-    )
+  const derive = (purpose: string, ...details: readonly unknown[]) => {
+    const context = JSON.stringify([network, name, tag, ...details])
+    return hash.hmac(secret, utf8(`waypost/1 topic ${purpose}${context}`))
+  }
 
-  const group = async (index: number) =>
-    toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
+  const groupName = async (index: number) => {
+    const digest = await derive('group', index)
+    return toHex(digest.subarray(0, GROUP_BYTES))
+  }
+
+  const seed = await derive('edge key')
   return {
-    edgeKey: await nativeEd25519(subtle).signingKey(await derive('edge key')),
+    edgeKey: await nativeEd25519(subtle).signingKey(seed),
+
     async groupsOf(peer, count) {
       const draw = new Reader(await derive('draw', peer))
       const home = draw.u32() % count
-      const temporary = count === 1 ? home : (home + 1 + (draw.u32() % (count - 1))) % count
 
-      return { home: await group(home), temporary: await group(temporary) }
+      // The temporary group is any other group, if there is one.
+      const offset = count === 1 ? 0 : 1 + (draw.u32() % (count - 1))
+      const temporary = (home + offset) % count
+
+      return { home: await groupName(home), temporary: await groupName(temporary) }
     },
   }
 }
@@ -82,7 +89,7 @@ export interface SigningSession {
  * Returns the user JSON that the edge attached to a publisher key. Do not trust it until
  * `isEndorsed` has resolved to true.
  */
-export function userOf({ bytes }: PublisherKey): string {
+export function readUserJson({ bytes }: PublisherKey): string {
   return t.decode(t.text, bytes.subarray(USER_AT))
 }
 
@@ -106,18 +113,18 @@ export class TopicSignatures {
     expiresAtMs: number,
   ): Promise<SigningSession> {
     checkSize(nonce, NONCE_BYTES)
+
     const { bytes: peer, key } = identity
     const fields = new Writer().bytes(peer).u64(expiresAtMs).bytes(nonce).bytes(key.preimage).done()
-    const publisherKey = parsePublisherKey(concat([await this.#sessionOf(fields), fields]))
+    const session = await this.#deriveSession(fields)
+    const publisherKey = parsePublisherKey(concat([session, fields]))
 
     return {
       publisherKey,
       sign: async (header, body) => {
         const content = concat([header, body])
-        const signature = await key.signCompact(
-          MESSAGE_CONTEXT,
-          this.#covered(publisherKey, content),
-        )
+        const covered = this.#signedBytes(publisherKey, content)
+        const signature = await key.signCompact(MESSAGE_CONTEXT, covered)
 
         return parseMessage(concat([content, signature]))
       },
@@ -130,16 +137,18 @@ export class TopicSignatures {
    */
   async isPublisherKey(publisherKey: PublisherKey): Promise<boolean> {
     const { bytes } = publisherKey
-    const session = await this.#sessionOf(bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES))
-    return (
-      equalBytes(bytes.subarray(0, SESSION_ID_BYTES), session) &&
-      (await this.#verifierOf(publisherKey)) !== undefined
-    )
+    const session = await this.#deriveSession(bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES))
+    if (!equalBytes(bytes.subarray(0, SESSION_ID_BYTES), session)) {
+      return false
+    }
+
+    const verifier = await this.#getVerifier(publisherKey)
+    return verifier !== undefined
   }
 
   async isMessageOf(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
-    const verifier = await this.#verifierOf(publisherKey)
-    const covered = this.#covered(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
+    const verifier = await this.#getVerifier(publisherKey)
+    const covered = this.#signedBytes(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
     const signature = bytes.subarray(-SIZES.compactSignature)
 
     return verifier?.verify(MESSAGE_CONTEXT, covered, signature) ?? false
@@ -155,7 +164,7 @@ export class TopicSignatures {
     userJson: string,
   ): Promise<PublisherKey> {
     const user = utf8(userJson)
-    const signature = await edgeKey.sign(this.#covered(publisherKey, user))
+    const signature = await edgeKey.sign(this.#signedBytes(publisherKey, user))
     const unendorsed = publisherKey.bytes.subarray(0, PUBLISHER_KEY_BYTES)
 
     return parsePublisherKey(concat([unendorsed, signature, user]))
@@ -164,7 +173,7 @@ export class TopicSignatures {
   isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
     const { bytes } = publisherKey
     const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_AT)
-    const covered = this.#covered(publisherKey, bytes.subarray(USER_AT))
+    const covered = this.#signedBytes(publisherKey, bytes.subarray(USER_AT))
 
     return this.#suite.ed25519.verify(edgeKey, signature, covered).catch(() => false)
   }
@@ -173,15 +182,16 @@ export class TopicSignatures {
    * A message has only 32 bits of its time. Its signature covers the key's full expiry, so that it
    * cannot be replayed when those bits repeat.
    */
-  #covered({ bytes }: PublisherKey, content: Uint8Array): Uint8Array {
+  #signedBytes({ bytes }: PublisherKey, content: Uint8Array): Uint8Array {
     return concat([this.#scope, bytes.subarray(0, PUBLISHER_KEY_BYTES), content])
   }
 
-  async #sessionOf(fields: Uint8Array): Promise<Uint8Array> {
-    return (await this.#suite.hash.sha256(fields)).subarray(0, SESSION_ID_BYTES)
+  async #deriveSession(fields: Uint8Array): Promise<Uint8Array> {
+    const digest = await this.#suite.hash.sha256(fields)
+    return digest.subarray(0, SESSION_ID_BYTES)
   }
 
-  async #verifierOf(publisherKey: PublisherKey): Promise<CompactVerifier | undefined> {
+  async #getVerifier(publisherKey: PublisherKey): Promise<CompactVerifier | undefined> {
     const known = this.#verifiers.get(publisherKey)
     if (known !== undefined) {
       return known

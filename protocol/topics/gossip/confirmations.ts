@@ -34,7 +34,9 @@ export class Confirmations {
       return
     }
 
-    const count = entry.peers.add(peer).size
+    entry.peers.add(peer)
+
+    const count = entry.peers.size
     if (count === entry.needed) {
       this.pending.delete(id)
     }
@@ -50,7 +52,7 @@ export class Confirmations {
     this.wakeAtMs = this.pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
 
     for (const [to, { peer }] of this.#ports.neighbours) {
-      const ids = [...this.pending].flatMap(([id, { peers }]) => (peers.has(peer) ? [] : [id]))
+      const ids = [...this.pending].filter(([, { peers }]) => !peers.has(peer)).map(([id]) => id)
       for (const frame of idFrames('confirm', ids)) {
         this.#ports.emit({ kind: 'send', to, frames: [frame] })
       }

@@ -107,9 +107,8 @@ export class Continuity {
 
     // The margin allows for reconnecting to a different relay object, which may have received a
     // message earlier than the previous object did.
-    const sinceMs = Math.floor(
-      Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS),
-    )
+    const replayFromMs = this.#relayedUpToMs - CLOCK_ERROR_MS
+    const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, replayFromMs))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
     if (this.#hasMoved) {
@@ -178,15 +177,14 @@ export class Continuity {
     this.#missing.delete(id)
   }
 
+  /** Schedules a `missed` event, no sooner than `MISSED_EVERY_MS` after the previous one. */
   lost(nowMs: number): void {
     if (this.#relay === 'replaying') {
       this.#expectedSinceMs = this.#welcomedAtMs
     }
 
-    this.#reportAtMs = Math.min(
-      this.#reportAtMs,
-      Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS),
-    )
+    const earliestMs = Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS)
+    this.#reportAtMs = Math.min(this.#reportAtMs, earliestMs)
   }
 
   wake(nowMs: number): void {

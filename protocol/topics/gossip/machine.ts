@@ -23,20 +23,21 @@ import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
 import {
-  originalIdOf,
+  messageSession,
+  messageTimeMs,
   type PublisherKey,
-  previousIdOf,
-  sessionOf,
+  readOriginalId,
+  readPreviousId,
   type TopicMessage,
-  timeOf,
 } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
-import { PublisherKeys, Wants } from './fetching.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS, type GossipSettings } from './limits.ts'
 import { Outbox } from './outbox.ts'
+import { PublisherKeys } from './publisher-keys.ts'
 import { MessageStore } from './store.ts'
-import { type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
+import { type Check, type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
+import { Wants } from './wants.ts'
 
 /**
  * The rate limit for each neighbour's frames. A second limit with the same rate applies to all
@@ -48,6 +49,8 @@ export const MESH_RATE: Rate = {
 }
 /** The cost of one announced id under `MESH_RATE`. */
 const ID_COST = 0.1
+/** The cost of sending our recent ids to a new neighbour. */
+const CATCH_UP_COST = MESH_RATE.burst / 10
 /**
  * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages
  * beyond this limit are only forwarded to other neighbours.
@@ -66,6 +69,8 @@ const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 const INVALID_IDS_MAX = 4_096
 /** How many of the messages that were dated again are remembered by their original id. */
 const REDATED_IDS_MAX = 4_096
+
+type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'bodies' }>
 
 export interface GossipOptions {
   readonly settings: GossipSettings
@@ -94,12 +99,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #continuity: Continuity
   readonly #confirmations: Confirmations
   /** Messages that were seen but not delivered, and must therefore not be confirmed. */
-  readonly #invalid = new BoundedMap<string, true>(INVALID_IDS_MAX)
+  readonly #invalidIds = new BoundedMap<string, true>(INVALID_IDS_MAX)
   /**
    * The original ids of messages that arrived with a new date. Each entry includes the publisher,
    * who could otherwise suppress the messages of others.
    */
-  readonly #redated = new BoundedMap<string, true>(REDATED_IDS_MAX)
+  readonly #redatedIds = new BoundedMap<string, true>(REDATED_IDS_MAX)
   /** The key with which the edge endorses publishers, as of the latest welcome. */
   #edgeKey: Uint8Array = NO_BYTES
   /**
@@ -124,7 +129,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #connectedAtMs = NEVER
   #submitPaidUntilMs = FULL
   #effects: GossipEffect[] = []
-  readonly #emit = (effect: GossipEffect) => void this.#effects.push(effect)
+  readonly #emit = (effect: GossipEffect): void => {
+    this.#effects.push(effect)
+  }
 
   constructor({ settings, random }: GossipOptions) {
     this.#settings = settings
@@ -151,15 +158,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   get wakeAtMs(): number | undefined {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
-    const probeAtMs = this.#probe?.atMs ?? NEVER
-    const partsAtMs = Math.min(
+    const atMs = Math.min(
+      gapAtMs,
+      this.#heartbeatAtMs,
+      this.#stableAtMs,
+      this.#probe?.atMs ?? NEVER,
       this.#wants.wakeAtMs,
       this.#outbox.wakeAtMs,
       this.#continuity.wakeAtMs,
+      this.#confirmations.wakeAtMs,
     )
 
-    const ownAtMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs)
-    const atMs = Math.min(ownAtMs, partsAtMs, this.#confirmations.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -179,9 +188,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   receive(input: GossipInput, nowMs: number): readonly GossipEffect[] {
     this.#handle(input, nowMs)
     this.#wake(nowMs)
+
     const effects = this.#effects
     this.#effects = []
-
     return effects
   }
 
@@ -190,28 +199,27 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'frames':
         for (const frame of input.frames) {
           if (input.from === RELAY) {
-            this.#fromRelay(frame, nowMs)
+            this.#onRelayFrame(frame, nowMs)
           } else {
-            this.#fromNeighbour(input.from, frame, nowMs)
+            this.#onNeighbourFrame(input.from, frame, nowMs)
           }
         }
 
         return
 
       case 'checked':
-        return this.#checked(input, nowMs)
+        return this.#onChecked(input, nowMs)
 
-      case 'linked': {
-        const unknown = { isReady: false, wantsBodies: false, isRelayPeer: false }
+      case 'linked':
         this.#neighbours.set(input.neighbour, {
           peer: input.peer,
           linkedAtMs: nowMs,
           paidUntilMs: FULL,
-          ...unknown,
+          isReady: false,
+          wantsBodies: false,
+          isRelayPeer: false,
         })
-
         return this.#send(input.neighbour, this.#modeFrame('hello'))
-      }
 
       case 'unlinked':
         this.#neighbours.delete(input.neighbour)
@@ -219,9 +227,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
       case 'relayLost':
         this.#stableAtMs = NEVER
-        this.#setMode(true, this.#isRelayPeer)
+        this.#setMode({ wantsBodies: true })
         this.#continuity.interrupted()
-
         return this.#outbox.disconnected()
 
       case 'pong':
@@ -231,7 +238,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#continuity.moved()
 
       case 'relayPeer':
-        return this.#setMode(this.wantsBodies, input.isRelayPeer)
+        return this.#setMode({ isRelayPeer: input.isRelayPeer })
 
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
@@ -250,10 +257,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #fromRelay(frame: TopicFrame, nowMs: number): void {
+  // ---- frames from the relay
+
+  #onRelayFrame(frame: TopicFrame, nowMs: number): void {
     switch (frame.kind) {
       case 'message':
-        return this.#relayed(frame.message, nowMs)
+        return this.#onRelayedMessage(frame.message, nowMs)
       case 'have':
         for (const id of frame.ids) {
           this.#outbox.confirmed(id, nowMs)
@@ -269,8 +278,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         this.#outbox.size = frame.size
         return
       case 'welcome':
-        this.#trust(frame.edgeKey)
-        return this.#welcomed(frame.nowMs, nowMs)
+        this.#setEdgeKey(frame.edgeKey)
+        return this.#onWelcome(frame.nowMs, nowMs)
       case 'replayed':
         return this.#continuity.replayed(nowMs)
       case 'missed':
@@ -278,14 +287,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #relayed(message: TopicMessage, nowMs: number): void {
+  #onRelayedMessage(message: TopicMessage, nowMs: number): void {
     const { id, session, isReliable } = message
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#isTimely(id, nowMs)
     this.#gaps.delete(id)
 
     if (isTimely) {
-      this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
+      this.#continuity.relayed(Math.min(messageTimeMs(id, edgeMs), edgeMs))
     }
 
     if (this.#store.has(id)) {
@@ -313,14 +322,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /** When the edge's key changes, what the old key endorsed no longer counts. */
-  #trust(edgeKey: Uint8Array): void {
+  #setEdgeKey(edgeKey: Uint8Array): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
       this.#publisherKeys.keepOnly(this.#outbox.sessions)
     }
   }
 
-  #welcomed(edgeMs: number, nowMs: number): void {
+  #onWelcome(edgeMs: number, nowMs: number): void {
     const isFirst = this.#subscribedAtMs === NEVER
     const errorMs = edgeMs - this.edgeTime(nowMs)
     const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
@@ -339,7 +348,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#outbox.connected()
   }
 
-  #fromNeighbour(from: string, frame: TopicFrame, nowMs: number): void {
+  // ---- frames from neighbours
+
+  #onNeighbourFrame(from: string, frame: TopicFrame, nowMs: number): void {
     const neighbour = this.#neighbours.get(from)
     if (neighbour === undefined) {
       return
@@ -348,23 +359,22 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     switch (frame.kind) {
       case 'message':
       case 'unrelayed':
-        return this.#pushed(from, neighbour, frame.message, frame.kind === 'unrelayed', nowMs)
+        return this.#onPushedMessage(
+          from,
+          neighbour,
+          frame.message,
+          frame.kind === 'unrelayed',
+          nowMs,
+        )
 
       case 'have':
         if (this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) {
-          this.#announced(from, frame.ids, nowMs)
+          this.#onAnnouncedIds(from, frame.ids, nowMs)
         }
         return
 
-      case 'confirm': {
-        if (!this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) {
-          return
-        }
-
-        this.#announced(from, frame.ids, nowMs)
-        const ids = frame.ids.filter((id) => this.#store.has(id) && !this.#invalid.has(id))
-        return ids.length === 0 ? undefined : this.#send(from, { kind: 'confirmed', ids })
-      }
+      case 'confirm':
+        return this.#onConfirmRequest(from, neighbour, frame.ids, nowMs)
 
       case 'confirmed':
         for (const id of frame.ids) {
@@ -375,18 +385,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'want':
         return this.#serve(from, neighbour, frame.ids, nowMs)
 
-      case 'publisherKey': {
-        const { publisherKey } = frame
-
-        // A late key still counts if this neighbour's message is waiting for it, because during an
-        // outage there may be no other source.
-        const isWanted =
-          this.#wants.answered(publisherKey.session, from) ||
-          (this.#publisherKeys.isAwaited(publisherKey.session, from) &&
-            this.#charge(neighbour, costOf(publisherKey), nowMs))
-
-        return isWanted ? this.#publisherKeys.received(from, publisherKey, nowMs) : undefined
-      }
+      case 'publisherKey':
+        return this.#onPublisherKey(from, neighbour, frame.publisherKey, nowMs)
 
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)
@@ -398,31 +398,68 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       }
 
       case 'hello':
-      case 'bodies': {
-        const isNew = frame.kind === 'hello' || !neighbour.isReady
-        Object.assign(neighbour, {
-          isReady: true,
-          wantsBodies: frame.wantsBodies,
-          isRelayPeer: frame.isRelayPeer,
-        })
-
-        if (!isNew || !this.#charge(neighbour, MESH_RATE.burst / 10, nowMs)) {
-          return
-        }
-
-        const ids = idFrames('have', this.#store.recentIds())
-        return this.#send(
-          from,
-          ...(frame.kind === 'hello' ? [this.#modeFrame('bodies')] : []),
-          ...ids,
-        )
-      }
+      case 'bodies':
+        return this.#onMode(from, neighbour, frame, nowMs)
 
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
   }
 
+  #onConfirmRequest(
+    from: string,
+    neighbour: Neighbour,
+    ids: readonly string[],
+    nowMs: number,
+  ): void {
+    if (!this.#charge(neighbour, ids.length * ID_COST, nowMs)) {
+      return
+    }
+
+    this.#onAnnouncedIds(from, ids, nowMs)
+
+    const accepted = ids.filter((id) => this.#store.has(id) && !this.#invalidIds.has(id))
+    if (accepted.length > 0) {
+      this.#send(from, { kind: 'confirmed', ids: accepted })
+    }
+  }
+
+  #onPublisherKey(
+    from: string,
+    neighbour: Neighbour,
+    publisherKey: PublisherKey,
+    nowMs: number,
+  ): void {
+    const wasRequested = this.#wants.answered(publisherKey.session, from)
+    if (!wasRequested) {
+      // A late key still counts if this neighbour's message is waiting for it, because during an
+      // outage there may be no other source.
+      const isAwaited = this.#publisherKeys.isAwaited(publisherKey.session, from)
+      if (!isAwaited || !this.#charge(neighbour, costOf(publisherKey), nowMs)) {
+        return
+      }
+    }
+
+    this.#publisherKeys.received(from, publisherKey, nowMs)
+  }
+
+  /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
+  #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
+    const isNew = frame.kind === 'hello' || !neighbour.isReady
+    neighbour.isReady = true
+    neighbour.wantsBodies = frame.wantsBodies
+    neighbour.isRelayPeer = frame.isRelayPeer
+
+    if (!isNew || !this.#charge(neighbour, CATCH_UP_COST, nowMs)) {
+      return
+    }
+
+    const reply = frame.kind === 'hello' ? [this.#modeFrame('bodies')] : []
+    const recentIds = idFrames('have', this.#store.recentIds())
+    this.#send(from, ...reply, ...recentIds)
+  }
+
+  /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
   #charge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
     const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
     if (paid.ok) {
@@ -434,7 +471,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return paid.ok
   }
 
-  #pushed(
+  #onPushedMessage(
     from: string,
     neighbour: Neighbour,
     message: TopicMessage,
@@ -465,7 +502,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #announced(from: string, ids: readonly string[], nowMs: number): void {
+  #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
     const requestAtMs = this.wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
       if (this.#store.has(id)) {
@@ -490,69 +527,51 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   #isTimely(id: string, nowMs: number): boolean {
     const edgeMs = this.edgeTime(nowMs)
-    const ageMs = edgeMs - timeOf(id, edgeMs)
+    const ageMs = edgeMs - messageTimeMs(id, edgeMs)
     return ageMs <= AGE_MAX_MS && ageMs >= -AHEAD_MAX_MS
   }
 
   #isSinceSubscription(id: string, nowMs: number): boolean {
-    return timeOf(id, this.edgeTime(nowMs)) >= this.#subscribedAtMs - CLOCK_ERROR_MS
+    return messageTimeMs(id, this.edgeTime(nowMs)) >= this.#subscribedAtMs - CLOCK_ERROR_MS
   }
 
-  #checked(
-    { check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>,
-    nowMs: number,
-  ): void {
-    const { from, publisherKey, message, isUnrelayed = false } = check
+  // ---- verified messages
+
+  #onChecked(input: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
+    const { check, verdict, value } = input
+    const { from, publisherKey, message } = check
+
     if (verdict === 'forged') {
       this.#emit({ kind: 'drop', reason: 'signature' })
-      return from === RELAY
-        ? undefined
-        : this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
-    }
-
-    if (message === undefined) {
-      return verdict === 'valid'
-        ? this.#publisherKeys.add(publisherKey)
-        : this.#emit({ kind: 'drop', reason: 'not-allowed' })
-    }
-
-    const { id } = message
-    if (from === RELAY) {
-      this.#gaps.delete(id)
-    }
-
-    if (this.#store.has(id)) {
+      if (from !== RELAY) {
+        this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
+      }
       return
     }
 
-    const edgeMs = this.edgeTime(nowMs)
-    const timeMs = timeOf(id, edgeMs)
-    const lifeMs = publisherKey.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) {
-      return this.#emit({ kind: 'drop', reason: 'stale' })
-    }
-
-    if (
-      from !== RELAY &&
-      this.#meshRate.take(publisherKey.peer, message, costOf(message), nowMs) > 0
-    ) {
-      if (message.isReliable) {
-        this.#continuity.expect(id, nowMs)
+    if (message === undefined) {
+      if (verdict === 'valid') {
+        this.#publisherKeys.add(publisherKey)
+      } else {
+        this.#emit({ kind: 'drop', reason: 'not-allowed' })
       }
-
-      return this.#emit({ kind: 'drop', reason: 'rate-limited' })
+      return
     }
 
-    this.#store.see(id, edgeMs)
+    if (!this.#admit(from, publisherKey, message, nowMs)) {
+      return
+    }
+
+    const { id } = message
+    this.#store.see(id, this.edgeTime(nowMs))
     this.#wants.found(id)
     this.#continuity.found(id)
 
-    const isFirstCopy = this.#noteDates(publisherKey, message, nowMs)
+    const isFirstCopy = this.#trackRedating(publisherKey, message, nowMs)
     this.#checkPredecessor(publisherKey, message, nowMs)
 
-    const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
     if (verdict === 'invalid') {
-      this.#invalid.set(id, true)
+      this.#invalidIds.set(id, true)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
 
@@ -560,6 +579,52 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     }
 
+    this.#passOn(check, message, nowMs)
+  }
+
+  /** Returns true if a message is new, within its key's lifetime, and within the rate limit. */
+  #admit(from: string, publisherKey: PublisherKey, message: TopicMessage, nowMs: number): boolean {
+    const { id } = message
+    if (from === RELAY) {
+      this.#gaps.delete(id)
+    }
+
+    if (this.#store.has(id)) {
+      return false
+    }
+
+    const keyLifeLeftMs = publisherKey.expiresAtMs - messageTimeMs(id, this.edgeTime(nowMs))
+    if (keyLifeLeftMs < 0 || keyLifeLeftMs > PUBLISHER_KEY_LIFETIME_MS) {
+      this.#emit({ kind: 'drop', reason: 'stale' })
+      return false
+    }
+
+    // The relay has already applied its own rate limit.
+    if (from === RELAY) {
+      return true
+    }
+
+    const waitMs = this.#meshRate.take(publisherKey.peer, message, costOf(message), nowMs)
+    if (waitMs > 0) {
+      if (message.isReliable) {
+        this.#continuity.expect(id, nowMs)
+      }
+
+      this.#emit({ kind: 'drop', reason: 'rate-limited' })
+      return false
+    }
+
+    return true
+  }
+
+  /** Offers a valid message to the relay and the neighbours that may lack it. */
+  #passOn(check: Check, message: TopicMessage, nowMs: number): void {
+    const { from, publisherKey, isUnrelayed = false } = check
+    const { id } = message
+    const timeMs = messageTimeMs(id, this.edgeTime(nowMs))
+    const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
+
+    // A repair is a message that the relay should have delivered before any neighbour did.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs) {
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
@@ -579,9 +644,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /** Returns false if we may already have delivered the message with another date. */
-  #noteDates({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
-    const originalId = originalIdOf(message)
-    if (this.#redated.has(`${peer} ${originalId ?? message.id}`)) {
+  #trackRedating({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
+    const originalId = readOriginalId(message)
+    if (this.#redatedIds.has(`${peer} ${originalId ?? message.id}`)) {
       return false
     }
 
@@ -589,9 +654,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return true
     }
 
-    this.#redated.set(`${peer} ${originalId}`, true)
+    this.#redatedIds.set(`${peer} ${originalId}`, true)
 
-    if (this.#publisherKeys.get(sessionOf(originalId))?.peer === peer) {
+    if (this.#publisherKeys.get(messageSession(originalId))?.peer === peer) {
       this.#continuity.found(originalId)
     }
 
@@ -608,19 +673,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const id = previousIdOf(message)
-    if (id !== undefined && !this.#store.has(id) && !this.#redated.has(`${peer} ${id}`)) {
-      this.#continuity.skipped(id, timeOf(id, this.edgeTime(nowMs)), nowMs)
+    const id = readPreviousId(message)
+    if (id !== undefined && !this.#store.has(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
+      this.#continuity.skipped(id, messageTimeMs(id, this.edgeTime(nowMs)), nowMs)
     }
   }
 
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const paid = take(
-      this.#submitPaidUntilMs,
-      rateFor(SUBMIT_RATE, message),
-      costOf(publisherKey) + costOf(message),
-      nowMs,
-    )
+    const cost = costOf(publisherKey) + costOf(message)
+    const paid = take(this.#submitPaidUntilMs, rateFor(SUBMIT_RATE, message), cost, nowMs)
 
     // The publisher already sends critical messages through both the relay and the links.
     if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') {
@@ -640,7 +701,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   ): void {
     const skipped = [from]
     for (const [to, { wantsBodies }] of this.#neighbours) {
-      if (to === from || !(wantsBodies || isUnrelayed)) {
+      const needsBody = wantsBodies || isUnrelayed
+      if (to === from || !needsBody) {
         continue
       }
 
@@ -687,6 +749,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
+  // ---- timers
+
   #wake(nowMs: number): void {
     this.#wants.wake(nowMs)
     this.#outbox.wake(nowMs)
@@ -698,15 +762,30 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
-      for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours) {
-        if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
-          this.#wants.request(neighbour, [this.#probe.id], nowMs)
-        }
-      }
-
-      this.#probe = undefined
+      this.#sendProbe(this.#probe.id, nowMs)
     }
 
+    this.#expireGaps(nowMs)
+
+    if (nowMs >= this.#stableAtMs) {
+      this.#stableAtMs = NEVER
+      this.#setMode({ wantsBodies: false })
+    }
+  }
+
+  /** Requests a message from each forwarding neighbour that was linked when it was published. */
+  #sendProbe(id: string, nowMs: number): void {
+    for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours) {
+      if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
+        this.#wants.request(neighbour, [id], nowMs)
+      }
+    }
+
+    this.#probe = undefined
+  }
+
+  /** If the relay has failed to deliver a message in time, asks neighbours for full messages. */
+  #expireGaps(nowMs: number): void {
     for (const [id, atMs] of this.#gaps) {
       if (atMs > nowMs) {
         break
@@ -718,15 +797,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         this.#stableAtMs = nowMs + this.#settings.stableMs
       }
 
-      this.#setMode(true, this.#isRelayPeer)
+      this.#setMode({ wantsBodies: true })
     }
-
-    if (nowMs < this.#stableAtMs) {
-      return
-    }
-
-    this.#stableAtMs = NEVER
-    this.#setMode(false, this.#isRelayPeer)
   }
 
   #announce(): void {
@@ -748,7 +820,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #setMode(wantsBodies: boolean, isRelayPeer: boolean): void {
+  #setMode(mode: { readonly wantsBodies?: boolean; readonly isRelayPeer?: boolean }): void {
+    const { wantsBodies = this.wantsBodies, isRelayPeer = this.#isRelayPeer } = mode
     if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) {
       return
     }

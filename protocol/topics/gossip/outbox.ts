@@ -16,7 +16,7 @@ import {
   RELAYED_AGE_MAX_MS,
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
-import { type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
+import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import { type Emit, type Neighbour, RELAY } from './types.ts'
 import { UnreliablePacer } from './unreliable-pacer.ts'
@@ -40,7 +40,7 @@ export interface OutboxPorts {
   share(message: TopicMessage, as?: 'message' | 'unrelayed'): void
 }
 
-interface Entry {
+interface OutboxEntry {
   readonly message: TopicMessage
   readonly publishedAtMs: number
   /** True if a neighbour has reported that it has the message. */
@@ -61,17 +61,15 @@ export class Outbox {
   /** The number of subscribers, as the relay last counted them. */
   size = 0
   readonly #ports: OutboxPorts
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, OutboxEntry>()
   #entriesDueAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
-  /**
-   * Both fields are session ids. The first identifies the publisher key that we have sent on this
-   * socket, and the second identifies the key that signed our last confirmed message.
-   */
+  /** The session of the publisher key that we have sent on this socket. */
   #sessionSentToRelay: string | undefined
-  #accepted: string | undefined
+  /** The session of our last confirmed message. */
+  #acceptedSession: string | undefined
   /** When we last answered the relay's request for our publisher key. */
-  #answeredAtMs = 0
+  #keyResentAtMs = 0
 
   constructor(ports: OutboxPorts) {
     this.#ports = ports
@@ -105,21 +103,29 @@ export class Outbox {
   }
 
   #send(message: TopicMessage, nowMs: number): void {
-    const flags = { isEchoed: false, isConfirmed: false, isFlooded: false, isSettled: false }
-    const entry: Entry = { message, publishedAtMs: nowMs, dueAtMs: NEVER, ...flags }
+    const entry: OutboxEntry = {
+      message,
+      publishedAtMs: nowMs,
+      dueAtMs: NEVER,
+      isEchoed: false,
+      isConfirmed: false,
+      isFlooded: false,
+      isSettled: false,
+    }
     this.#entries.set(message.id, entry)
-    this.#toRelay([message])
+    this.#sendToRelay([message])
+
+    // The first message under a new key goes only to the relay, which decides whether we may
+    // publish.
+    const isKeyAccepted = message.session === this.#acceptedSession
 
     if (!this.isConnected || message.priority === 'critical') {
       this.#flood(entry)
-    }
-    // The first message under a new key goes only to the relay, which decides whether we may
-    // publish.
-    else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted) {
+    } else if (this.size < SMALL_TOPIC_BELOW && isKeyAccepted) {
       // Earlier messages go first, so that this one does not overtake them.
-      for (const each of this.#entries.values()) {
-        if (!each.isEchoed) {
-          this.#flood(each, 'message')
+      for (const pending of this.#entries.values()) {
+        if (!pending.isEchoed) {
+          this.#flood(pending, 'message')
         }
       }
     }
@@ -139,13 +145,13 @@ export class Outbox {
 
   connected(): void {
     this.isConnected = true
-    this.#toRelay(this.#unconfirmed())
+    this.#sendToRelay(this.#unconfirmed())
   }
 
   disconnected(): void {
     this.isConnected = false
     this.#sessionSentToRelay = undefined
-    this.#answeredAtMs = 0
+    this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
       entry.isConfirmed = false
@@ -162,7 +168,7 @@ export class Outbox {
     }
 
     entry.isConfirmed = true
-    this.#accepted = entry.message.session
+    this.#acceptedSession = entry.message.session
     this.#settle(entry)
     this.#ports.share(entry.message)
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
@@ -190,7 +196,7 @@ export class Outbox {
 
     // If the date looks right to us, our estimate of the edge's clock is wrong.
     const edgeMs = this.#ports.edgeTime(nowMs)
-    if (isRelayable(timeOf(id, edgeMs), edgeMs)) {
+    if (isRelayable(messageTimeMs(id, edgeMs), edgeMs)) {
       this.#ports.emit({ kind: 'reconnect' })
     }
 
@@ -203,13 +209,13 @@ export class Outbox {
    * unconfirmed messages with the key.
    */
   publisherKeyWanted(nowMs: number): void {
-    if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) {
+    if (nowMs < this.#keyResentAtMs + this.#ports.settings.relayTimeoutMs) {
       return
     }
 
     this.#sessionSentToRelay = undefined
-    this.#answeredAtMs = nowMs
-    this.#toRelay(this.#unconfirmed())
+    this.#keyResentAtMs = nowMs
+    this.#sendToRelay(this.#unconfirmed())
   }
 
   /** Records that a neighbour has received this message. */
@@ -248,9 +254,9 @@ export class Outbox {
    * Sends the message over the direct links if necessary, and returns the time at which the entry
    * expires.
    */
-  #tryLinks(entry: Entry): number {
-    const isEchoMissing =
-      !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isRelayPeer }) => isRelayPeer)
+  #tryLinks(entry: OutboxEntry): number {
+    const neighbours = [...this.#ports.neighbours.values()]
+    const isEchoMissing = !entry.isEchoed && neighbours.some(({ isRelayPeer }) => isRelayPeer)
     if (!entry.isConfirmed || isEchoMissing) {
       this.#flood(entry)
     }
@@ -258,17 +264,15 @@ export class Outbox {
     return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }
 
-  #toRelay(messages: readonly TopicMessage[]): void {
+  #sendToRelay(messages: readonly TopicMessage[]): void {
     if (!this.isConnected || messages.length === 0) {
       return
     }
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const publisherKey =
-        message.session === this.#sessionSentToRelay
-          ? undefined
-          : this.#ports.publisherKeyOf(message.session)
+      const isKeySent = message.session === this.#sessionSentToRelay
+      const publisherKey = isKeySent ? undefined : this.#ports.publisherKeyOf(message.session)
       if (publisherKey !== undefined) {
         frames.push({ kind: 'publisherKey', publisherKey })
       }
@@ -302,7 +306,7 @@ export class Outbox {
     return messages
   }
 
-  #flood(entry: Entry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
+  #flood(entry: OutboxEntry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
     if (entry.isFlooded) {
       return
     }
@@ -311,7 +315,7 @@ export class Outbox {
     this.#ports.share(entry.message, as)
   }
 
-  #settle(entry: Entry): void {
+  #settle(entry: OutboxEntry): void {
     if (!entry.isSettled) {
       this.#ports.emit({ kind: 'sent', id: entry.message.id })
     }
@@ -319,7 +323,7 @@ export class Outbox {
     entry.isSettled = true
   }
 
-  #schedule(entry: Entry, dueAtMs: number): void {
+  #schedule(entry: OutboxEntry, dueAtMs: number): void {
     entry.dueAtMs = dueAtMs
     this.#entriesDueAtMs = Math.min(this.#entriesDueAtMs, dueAtMs)
   }

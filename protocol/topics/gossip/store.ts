@@ -7,7 +7,7 @@
 // jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
+import { messageSession, messageTimeMs, type TopicMessage } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 
 /** Maximum number of recent message ids that are announced to a new neighbour. */
@@ -40,20 +40,21 @@ export class MessageStore {
       return true
     }
 
-    const upToMs = this.#forgottenUpToMs.get(sessionOf(id)) ?? this.#othersForgottenUpToMs
-    return upToMs !== undefined && timeOf(id, upToMs) <= upToMs
+    const upToMs = this.#forgottenUpToMs.get(messageSession(id)) ?? this.#othersForgottenUpToMs
+    return upToMs !== undefined && messageTimeMs(id, upToMs) <= upToMs
   }
 
   /** Unlike `has`, this is false for an id that only lies below a high-water mark. */
   hasCertainly(id: string): boolean {
-    const upToMs = this.#forgottenUpToMs.get(sessionOf(id))
-    return this.#seen.has(id) || (upToMs !== undefined && timeOf(id, upToMs) === upToMs)
+    const upToMs = this.#forgottenUpToMs.get(messageSession(id))
+    return this.#seen.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)
   }
 
   get(id: string): TopicMessage | undefined {
     return this.#bodies.get(id)
   }
 
+  /** Marks a message as seen, and occasionally forgets the ids that have become stale. */
   see(id: string, edgeMs: number): void {
     this.#seen.add(id)
 
@@ -64,7 +65,7 @@ export class MessageStore {
     this.#sweptAtMs = edgeMs
 
     for (const seen of this.#seen) {
-      const timeMs = timeOf(seen, edgeMs)
+      const timeMs = messageTimeMs(seen, edgeMs)
       if (edgeMs - timeMs > AGE_MAX_MS) {
         this.#forget(seen, timeMs)
       }
@@ -95,11 +96,9 @@ export class MessageStore {
     this.#seen.delete(id)
     this.#deleteBody(id)
 
-    const session = sessionOf(id)
-    this.#forgottenUpToMs.set(
-      session,
-      Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs),
-    )
+    const session = messageSession(id)
+    const previousMs = this.#forgottenUpToMs.get(session) ?? timeMs
+    this.#forgottenUpToMs.set(session, Math.max(timeMs, previousMs))
   }
 
   #deleteBody(id: string): void {

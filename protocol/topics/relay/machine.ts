@@ -21,8 +21,6 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
-import type { Region } from '../../core/edge/regions.ts'
-import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import { ROOT } from '../address.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
@@ -35,10 +33,24 @@ import {
   PUBLISHER_KEYS_MAX,
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
-import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
+import {
+  messageTimeMs,
+  PUBLISHER_KEY_BYTES,
+  type PublisherKey,
+  type TopicMessage,
+} from '../message.ts'
 import type { RelaySettings } from './limits.ts'
-import { type LogSnapshot, ReplayLog } from './replay-log.ts'
+import { ReplayLog } from './replay-log.ts'
+import { Subscribers } from './subscribers.ts'
 import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
+import type {
+  NewSubscriber,
+  Redirect,
+  RelayCall,
+  RelayEffect,
+  RelayInput,
+  Subscriber,
+} from './types.ts'
 
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
@@ -78,272 +90,6 @@ const FRAME_COST = {
   resume: 300,
   other: 1,
 } as const
-/**
- * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are
- * skipped. Above `closed`, the socket is closed with `slow-reader`.
- */
-const UNREAD_BYTES = { skipping: 512 * 1_024, closed: 1_024 * 1_024 } as const
-
-/** A subscriber that the Worker has admitted. */
-export interface NewSubscriber {
-  readonly peer: string
-  readonly connectionId: string
-  readonly region: Region | ''
-  /** The pass that the Worker has just issued to this subscriber, or an empty string. */
-  readonly pass: string
-  /**
-   * The redirect that led the subscriber here. It is absent if the Worker started at the root, or
-   * at a node that it had cached.
-   */
-  readonly redirect?: Redirect | undefined
-}
-
-export interface Redirect {
-  readonly node: string
-  /**
-   * The number of subscribers outside that node's subtree. Undefined if the Worker must start again
-   * at the root.
-   */
-  readonly outside?: number
-}
-
-/** The per-subscriber state, which is stored in the socket's attachment. */
-export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' | 'region'> {
-  /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
-  readonly address: string
-  readonly joinedAtMs: number
-  paidUntilMs: number
-  /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
-  publisherKey?: PublisherKey
-  /**
-   * The newest part of the replay log. Each object saves this part on one of its sockets, so that
-   * the log survives hibernation.
-   */
-  log?: LogSnapshot
-  /**
-   * The keys of logged messages whose publishers are not connected to this object. The socket that
-   * holds the log stores as many of these keys as fit.
-   */
-  absentPublisherKeys?: readonly PublisherKey[]
-}
-
-/** A call from one relay object to another. */
-export interface RelayCall extends Tally {
-  readonly from: string
-  readonly messages: readonly TopicMessage[]
-  /**
-   * The publisher keys of these messages. They are always included, because the receiver may have
-   * lost its cache by hibernating.
-   */
-  readonly publisherKeys: readonly PublisherKey[]
-  /**
-   * True if the calling parent has capacity for all subscribers of the called child. The child then
-   * disconnects them, so that they reconnect to the parent.
-   */
-  readonly mustMerge?: boolean
-  /**
-   * The caller's replay log. It is sent to a child that is getting its first subscriber, because
-   * that subscriber may be reconnecting and need a replay.
-   */
-  readonly log?: LogSnapshot | undefined
-  /**
-   * True if earlier messages failed to reach the called object. The objects downstream of it have
-   * then missed those messages too.
-   */
-  readonly hasLost?: boolean
-}
-
-interface Verification<Socket> {
-  readonly socket: Socket
-  readonly publisherKey: PublisherKey
-  readonly message?: TopicMessage | undefined
-}
-
-export type RelayInput<Socket> =
-  | {
-      readonly kind: 'join'
-      readonly socket: Socket
-      readonly subscriber: Subscriber
-      readonly outside?: number | undefined
-    }
-  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
-  | {
-      readonly kind: 'frame'
-      readonly socket: Socket
-      readonly frame: TopicFrame
-      readonly maySend: boolean
-    }
-  /**
-   * The result of a `verify` effect. The host must hold back that socket's later frames until it
-   * has dispatched this input.
-   */
-  | ({ readonly kind: 'verified' } & Verification<Socket>)
-  | { readonly kind: 'call'; readonly call: RelayCall }
-  /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
-  | {
-      readonly kind: 'reply'
-      readonly from: string
-      readonly call: RelayCall
-      readonly tally: Tally | undefined
-    }
-  | { readonly kind: 'wake' }
-
-export type RelayEffect<Socket> =
-  | {
-      readonly kind: 'write'
-      readonly sockets: readonly Socket[]
-      readonly frames: readonly TopicFrame[]
-    }
-  /**
-   * Verify `message`, or the publisher key if there is no message. Close the socket if the
-   * signature is invalid.
-   */
-  | ({ readonly kind: 'verify' } & Verification<Socket>)
-  /** Assign the subscriber to two of the `count` groups, and send it their names. */
-  | {
-      readonly kind: 'sendGroups'
-      readonly socket: Socket
-      readonly peer: string
-      readonly count: number
-    }
-  | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
-  | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
-  | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
-  | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }
-
-/** Number of bytes that the object broadcasts between checks of all sockets' send buffers. */
-const CHECK_EVERY_BYTES = 2 ** 15
-/** The approximate size of a frame that holds neither a message nor a publisher key. */
-const SMALL_FRAME_BYTES = 16
-
-/**
- * The sockets of a relay object. A slow reader first loses its low-priority messages, and is
- * eventually disconnected.
- */
-class Subscribers<Socket> {
-  readonly all = new Map<Socket, Subscriber>()
-  readonly #byConnection = new Map<string, Socket>()
-  readonly #byRegion = new Map<string, number>()
-  readonly #slow = new Set<Socket>()
-  readonly #unreadBytes: (socket: Socket) => number
-  readonly #emit: (effect: RelayEffect<Socket>) => void
-  readonly #onRemove: (subscriber: Subscriber) => void
-  #uncheckedBytes = CHECK_EVERY_BYTES
-
-  constructor(
-    unreadBytes: (socket: Socket) => number,
-    emit: (effect: RelayEffect<Socket>) => void,
-    onRemove: (subscriber: Subscriber) => void,
-  ) {
-    this.#onRemove = onRemove
-    this.#unreadBytes = unreadBytes
-    this.#emit = emit
-  }
-
-  inRegion(region: string): number {
-    return this.#byRegion.get(region) ?? 0
-  }
-
-  /** Replaces any older socket with the same connection id. */
-  add(socket: Socket, subscriber: Subscriber): void {
-    const older = this.#byConnection.get(subscriber.connectionId)
-    if (older !== undefined) {
-      this.remove(older, 'superseded')
-    }
-
-    this.all.set(socket, subscriber)
-    this.#byConnection.set(subscriber.connectionId, socket)
-    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
-  }
-
-  remove(socket: Socket, code?: RefusalCode): void {
-    const subscriber = this.all.get(socket)
-    if (subscriber === undefined) {
-      return
-    }
-
-    this.all.delete(socket)
-    this.#slow.delete(socket)
-    this.#byConnection.delete(subscriber.connectionId)
-    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
-    this.#onRemove(subscriber)
-
-    if (code !== undefined) {
-      this.#emit({ kind: 'close', socket, code })
-    }
-  }
-
-  write(socket: Socket, frames: readonly TopicFrame[]): void {
-    this.#check(socket)
-    if (this.all.has(socket) && frames.length > 0) {
-      this.#emit({ kind: 'write', sockets: [socket], frames })
-    }
-  }
-
-  /**
-   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable
-   * messages. They receive `missed` if a skipped message was reliable.
-   */
-  writeAll(frames: readonly TopicFrame[]): void {
-    const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
-    for (const socket of isDue ? this.all.keys() : this.#slow) {
-      this.#check(socket)
-    }
-
-    this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + bytesOf(frames)
-
-    const sockets = [...this.all.keys()]
-    if (this.#slow.size === 0) {
-      return this.#emit({ kind: 'write', sockets, frames })
-    }
-
-    this.#emit({
-      kind: 'write',
-      sockets: sockets.filter((socket) => !this.#slow.has(socket)),
-      frames,
-    })
-
-    const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
-    const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
-
-    if (
-      frames.some(
-        (frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message),
-      )
-    ) {
-      needed.push({ kind: 'missed' })
-    }
-
-    if (needed.length > 0) {
-      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
-    }
-  }
-
-  #check(socket: Socket): void {
-    const bytes = this.#unreadBytes(socket)
-    if (bytes > UNREAD_BYTES.closed) {
-      this.remove(socket, 'slow-reader')
-    } else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) {
-      this.#slow.add(socket)
-    } else {
-      this.#slow.delete(socket)
-    }
-  }
-}
-
-function bytesOf(frames: readonly TopicFrame[]): number {
-  let bytes = 0
-  for (const frame of frames) {
-    if (frame.kind === 'message') {
-      bytes += frame.message.bytes.length
-    } else {
-      bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
-    }
-  }
-
-  return bytes
-}
-
 export interface RelayOptions<Socket> {
   readonly node: string
   readonly nowMs: number
@@ -361,7 +107,7 @@ interface KnownPublisherKey {
   isAnnounced: boolean
 }
 
-interface Queued {
+interface QueuedMessage {
   readonly message: TopicMessage
   readonly known: KnownPublisherKey
   /**
@@ -371,8 +117,10 @@ interface Queued {
   readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
 }
 
-const mustArrive = ({ hasLost, messages }: RelayCall) =>
-  hasLost || messages.some(({ isReliable }) => isReliable)
+/** Returns true if subscribers would miss something if this call failed. */
+function mustArrive({ hasLost, messages }: RelayCall): boolean {
+  return hasLost || messages.some(({ isReliable }) => isReliable)
+}
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
@@ -397,7 +145,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #openCalls = 0
   #isActive: boolean
   #hasCrashed: boolean
-  #queue: Queued[] = []
+  #queue: QueuedMessage[] = []
   #pausedUntilMs = 0
   #announcedSize: number | undefined
   /**
@@ -407,14 +155,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #isVerifying = false
   #effects: RelayEffect<Socket>[] = []
 
-  constructor({
-    node,
-    nowMs,
-    settings,
-    unreadBytes,
-    subscribers = [],
-    stored,
-  }: RelayOptions<Socket>) {
+  constructor(options: RelayOptions<Socket>) {
+    const { node, nowMs, settings, unreadBytes, subscribers = [], stored } = options
     const perSecond = settings.TOPIC_MESSAGES_PER_SECOND
     this.#settings = settings
     this.#rate = new FairRate({ perSecond, burst: 2 * perSecond })
@@ -449,7 +191,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   get needsAlarm(): boolean {
     const hasMessages = this.#isVerifying || this.#queue.length > 0
     const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
-    return this.#isActive && (isNeededByOthers || this.#openCalls + this.#lossNotices.size > 0)
+    const hasUnfinishedCalls = this.#openCalls > 0 || this.#lossNotices.size > 0
+
+    return this.#isActive && (isNeededByOthers || hasUnfinishedCalls)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -482,14 +226,17 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     }
 
+    // Once a topic is no longer small, the root sends subscribers to an object in their region.
     let node: string | undefined
     if (tree.node === ROOT && region !== '' && tree.size + 1 >= SMALL_TOPIC_BELOW) {
-      const home = this.subscribers.values().next().value?.region || undefined
+      const [firstSubscriber] = this.subscribers.values()
+      const home = firstSubscriber?.region || undefined
       const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
       node = tree.regionFor(region, home, isCrowded)
     }
 
-    if (node === region && !tree.regions.includes(region)) {
+    const startsNewRegion = node === region && !tree.regions.includes(region)
+    if (startsNewRegion) {
       this.#evict(region)
     }
 
@@ -531,7 +278,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     // A close event means that a socket survived, so the object was hibernating and did not crash.
     if (this.#hasCrashed && input.kind !== 'leave') {
-      this.#lost(undefined, nowMs)
+      this.#reportLoss(undefined, nowMs)
     }
 
     this.#hasCrashed = false
@@ -541,7 +288,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // nothing would wake the whole tree.
     const isIdleSweep =
       input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
-    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs)) {
+    const isPaused = this.#queue.length > 0 && nowMs < this.#pausedUntilMs
+    if (!isIdleSweep && !isPaused) {
       this.#flush(input, nowMs)
     }
 
@@ -555,7 +303,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#saveLog(nowMs)
     }
 
-    const isForwarding = this.#isActive && this.#queue.length + this.#openCalls > 0
+    const isForwarding = this.#isActive && (this.#queue.length > 0 || this.#openCalls > 0)
     this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isForwarding
 
     const row = this.tree.changedRow(this.#isActive)
@@ -583,10 +331,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#sendGroups(input.socket, input.subscriber)
 
       case 'leave':
-        return this.#leave(input.socket, input.attachment, nowMs)
+        return this.#onLeave(input.socket, input.attachment, nowMs)
 
       case 'frame':
-        return this.#frame(input.socket, input.frame, input.maySend, nowMs)
+        return this.#onFrame(input.socket, input.frame, input.maySend, nowMs)
 
       case 'verified':
         if (input.message === undefined) {
@@ -595,7 +343,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#enqueue(input.message, this.#cacheKey(input.publisherKey), undefined, nowMs)
 
       case 'call':
-        return this.#called(input.call, nowMs)
+        return this.#onCall(input.call, nowMs)
 
       case 'reply':
         if (mustArrive(input.call)) {
@@ -614,13 +362,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * If a close event woke the object, the socket is unknown here, so its state is recovered from
    * the attachment.
    */
-  #leave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
+  #onLeave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
     if (attachment === undefined || this.subscribers.has(socket)) {
       return this.#subscribers.remove(socket)
     }
 
     this.#restore(attachment)
-    this.#hasLogChanged ||= (attachment.log ?? attachment.publisherKey) !== undefined
+    this.#hasLogChanged ||= attachment.log !== undefined || attachment.publisherKey !== undefined
 
     if (attachment.log !== undefined) {
       this.#updateCompleteness(nowMs)
@@ -629,8 +377,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #callFailed(node: string, call: RelayCall, nowMs: number): void {
     this.tree.callFailed(node)
-    if (mustArrive(call)) {
-      this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
+    if (mustArrive(call) && !this.#lossNotices.has(node)) {
+      this.#lossNotices.set(node, nowMs + LOSS_NOTICE_EVERY_MS)
     }
   }
 
@@ -644,8 +392,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
-    for (const each of [publisherKey ?? [], absentPublisherKeys].flat()) {
-      this.#cacheKey(each).isAnnounced = true
+    const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
+    for (const key of keys) {
+      this.#cacheKey(key).isAnnounced = true
     }
 
     if (log !== undefined) {
@@ -671,14 +420,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
 
-    const usedBytes =
-      subscriber.log.bytes.length +
-      (subscriber.publisherKey?.bytes.length ?? 0) +
-      ATTACHED_KEY_FIELDS_BYTES
-    subscriber.absentPublisherKeys = this.#absentPublisherKeys(
-      ATTACHED_BYTES_MAX - usedBytes,
-      nowMs,
-    )
+    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + ATTACHED_KEY_FIELDS_BYTES
+    const freeBytes = ATTACHED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
+    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
+
     this.#logHolder = socket
     this.#hasLogChanged = false
     this.#effects.push({ kind: 'save', socket, subscriber })
@@ -690,13 +435,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
-    const absent = new Set(
-      this.#log
-        .since(0, nowMs)
-        .map(({ session }) => session)
-        .reverse(),
-    )
-
+    const newestFirst = this.#log.since(0, nowMs).reverse()
+    const absent = new Set(newestFirst.map(({ session }) => session))
     for (const { publisherKey } of this.subscribers.values()) {
       absent.delete(publisherKey?.session ?? '')
     }
@@ -704,8 +444,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const publisherKeys = [...absent].flatMap(
       (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
     )
-    let freeBytes = bytesMax
 
+    let freeBytes = bytesMax
     return publisherKeys.filter(({ bytes }) => {
       freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
       return freeBytes >= 0
@@ -716,14 +456,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.tree.localSize = this.subscribers.size
   }
 
-  #frame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
+  #onFrame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
     const subscriber = this.subscribers.get(socket)
     if (subscriber === undefined) {
       return
     }
 
     // The token bucket is not saved, because it refills before the object can hibernate.
-    const paid = take(subscriber.paidUntilMs, SOCKET_RATE, this.#costOf(frame), nowMs)
+    const paid = take(subscriber.paidUntilMs, SOCKET_RATE, this.#frameCost(frame), nowMs)
     if (!paid.ok) {
       return this.#subscribers.remove(socket, 'flooding')
     }
@@ -748,9 +488,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
-        return (
-          publisherKey && this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
-        )
+        if (publisherKey !== undefined) {
+          this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+        }
+        return
       }
 
       case 'wantGroups':
@@ -772,7 +513,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return known !== undefined && equalBytes(known.publisherKey.bytes, bytes)
   }
 
-  #costOf(frame: TopicFrame): number {
+  #frameCost(frame: TopicFrame): number {
     if (frame.kind === 'message') {
       return costOf(frame.message)
     }
@@ -798,8 +539,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { id, session } = message
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
+
     const known = this.#publisherKeys.get(session)
-    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer) {
+    const mayBeOwn = known === undefined || known.publisherKey.peer === subscriber.peer
+    if (!maySend && mayBeOwn) {
       return refuse('not-allowed')
     }
 
@@ -809,7 +552,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     // Check the timestamp before requesting the key. A closed edge never accepts the key of a
     // publisher whose clock is ahead, so that publisher must be told that its message is stale.
-    const timeMs = timeOf(id, nowMs)
+    const timeMs = messageTimeMs(id, nowMs)
     if (!isRelayable(timeMs, nowMs)) {
       return refuse('stale')
     }
@@ -819,17 +562,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     const { publisherKey, isAnnounced } = known
-    const lifeMs = publisherKey.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) {
+    const keyLifeLeftMs = publisherKey.expiresAtMs - timeMs
+    if (keyLifeLeftMs < 0 || keyLifeLeftMs > PUBLISHER_KEY_LIFETIME_MS) {
       return refuse('stale')
     }
 
     // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's
     // own.
-    const sender =
-      publisherKey.peer === subscriber.peer
-        ? subscriber.address
-        : `${subscriber.address} for others`
+    const isOwn = publisherKey.peer === subscriber.peer
+    const sender = isOwn ? subscriber.address : `${subscriber.address} for others`
     const cost = costOf(message) + (isAnnounced ? 0 : costOf(publisherKey))
     const waitMs = this.#rate.take(sender, message, cost, nowMs)
     if (waitMs > 0) {
@@ -864,31 +605,27 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #cacheKey(publisherKey: PublisherKey): KnownPublisherKey {
-    const known = this.#publisherKeys.get(publisherKey.session) ?? {
-      publisherKey,
-      isAnnounced: false,
-    }
-    this.#publisherKeys.set(publisherKey.session, known)
+    const { session } = publisherKey
+    const known = this.#publisherKeys.get(session) ?? { publisherKey, isAnnounced: false }
+    this.#publisherKeys.set(session, known)
 
     return known
   }
 
-  #called(call: RelayCall, nowMs: number): void {
+  #onCall(call: RelayCall, nowMs: number): void {
     this.tree.update(call.from, call, nowMs)
 
     if (call.mustMerge && this.tree.objects === 1) {
       this.#evict()
     }
 
-    const publisherKeys = new Map(
-      call.publisherKeys.map((publisherKey) => [
-        publisherKey.session,
-        this.#cacheKey(publisherKey),
-      ]),
-    )
+    const publisherKeys = new Map<string, KnownPublisherKey>()
+    for (const publisherKey of call.publisherKeys) {
+      publisherKeys.set(publisherKey.session, this.#cacheKey(publisherKey))
+    }
 
     if (call.hasLost) {
-      this.#lost(call, nowMs)
+      this.#reportLoss(call, nowMs)
     }
 
     for (const message of call.messages) {
@@ -917,7 +654,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Notifies every subscriber and object that would have received the lost messages through this
    * object.
    */
-  #lost(call: RelayCall | undefined, nowMs: number): void {
+  #reportLoss(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
     this.#hasLogChanged = true
     this.#subscribers.writeAll([{ kind: 'missed' }])
@@ -930,7 +667,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #enqueue(
     message: TopicMessage,
     known: KnownPublisherKey,
-    call: Queued['call'],
+    call: QueuedMessage['call'],
     nowMs: number,
   ): void {
     if (this.#log.has(message.id)) {
@@ -943,6 +680,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.messages++
   }
 
+  /** Sends the queued messages to other objects and to our subscribers, and starts a pause. */
   #flush(cause: RelayInput<Socket>, nowMs: number): void {
     const queue = this.#queue
     this.#queue = []
@@ -950,17 +688,21 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     const calls = this.#callOthers(queue, cause, nowMs)
     const frames: TopicFrame[] = []
+
+    // An exact size is sent along with messages, or if the topic is small. Otherwise only a
+    // substantial change is worth a write to every socket.
     const { size } = this.tree
-    const isSizeDue =
-      queue.length > 0 ? size !== this.#announcedSize : hasDrifted(size, this.#announcedSize)
-    if (isSizeDue || (size !== this.#announcedSize && size <= SMALL_TOPIC_BELOW)) {
+    const hasSizeChanged = size !== this.#announcedSize
+    const needsExactSize = queue.length > 0 || size <= SMALL_TOPIC_BELOW
+    const isSizeDue = needsExactSize ? hasSizeChanged : hasDrifted(size, this.#announcedSize)
+    if (isSizeDue) {
       frames.push({ kind: 'size', size })
       this.#announcedSize = size
     }
 
     for (const { message, known } of queue) {
-      const isNew =
-        known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS > nowMs - NEW_PUBLISHER_KEY_MS
+      const createdAtMs = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
+      const isNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
       if (isNew && !known.isAnnounced) {
         frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
       }
@@ -983,61 +725,84 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Forwards queued messages, counts and loss notices to other objects. Returns the number of calls
    * made.
    */
-  #callOthers(queue: readonly Queued[], cause: RelayInput<Socket>, nowMs: number): number {
-    const batches = new Map<string, Queued[]>()
+  #callOthers(queue: readonly QueuedMessage[], cause: RelayInput<Socket>, nowMs: number): number {
+    const batches = this.#planCalls(queue, cause, nowMs)
+    for (const [to, batch] of batches) {
+      this.#call(to, batch, nowMs)
+    }
+
+    return batches.size
+  }
+
+  /** Returns the objects to call, each with its messages. Some calls carry no messages. */
+  #planCalls(
+    queue: readonly QueuedMessage[],
+    cause: RelayInput<Socket>,
+    nowMs: number,
+  ): Map<string, QueuedMessage[]> {
+    const batches = new Map<string, QueuedMessage[]>()
+    const planCall = (node: string) => {
+      const batch = batches.get(node) ?? []
+      batches.set(node, batch)
+      return batch
+    }
+
     for (const queued of queue) {
       for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
-        batches.get(node)?.push(queued) ?? batches.set(node, [queued])
+        planCall(node).push(queued)
       }
     }
 
     // An object that has just called us needs no separate call, because our reply carries the
     // subscriber count. After a failed call, we wait for a later event before we send counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
-    for (const node of hasFailed ? [] : this.tree.outdated(nowMs)) {
-      if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) {
-        batches.set(node, [])
+    const caller = cause.kind === 'call' ? cause.call.from : undefined
+    const outdated = hasFailed ? [] : this.tree.outdated(nowMs)
+    for (const node of outdated) {
+      if (node !== caller) {
+        planCall(node)
       }
     }
 
     for (const [node, atMs] of this.#lossNotices) {
-      if (atMs <= nowMs && !batches.has(node)) {
-        batches.set(node, [])
+      if (atMs <= nowMs) {
+        planCall(node)
       }
     }
 
     for (const node of this.#newChildren) {
-      if (!batches.has(node)) {
-        batches.set(node, [])
-      }
+      planCall(node)
     }
 
-    for (const [to, batch] of batches) {
-      const messages = batch.map(({ message }) => message)
-      const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
-      const needed = log === undefined ? [] : this.#log.since(0, nowMs)
-      const publisherKeys = new Set([
-        ...needed.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
-        ...batch.map(({ known }) => known.publisherKey),
-      ])
-      const call = {
-        ...this.tree.tallyFor(to, nowMs),
-        from: this.tree.node,
-        messages,
-        publisherKeys: [...publisherKeys],
-        mustMerge: messages.length > 0 && to === this.tree.childToMerge(nowMs),
-        hasLost: this.#lossNotices.delete(to),
-        log,
-      }
+    return batches
+  }
 
-      if (mustArrive(call)) {
-        this.#openCalls++
-      }
+  #call(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
+    // A new child also gets our replay log, and the keys of the messages in it.
+    const isNewChild = this.#newChildren.delete(to)
+    const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
+    const logged = isNewChild ? this.#log.since(0, nowMs) : []
+    const publisherKeys = new Set([
+      ...logged.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
+      ...batch.map(({ known }) => known.publisherKey),
+    ])
 
-      this.#effects.push({ kind: 'call', to, call })
+    const messages = batch.map(({ message }) => message)
+    const call = {
+      ...this.tree.tallyFor(to, nowMs),
+      from: this.tree.node,
+      messages,
+      publisherKeys: [...publisherKeys],
+      mustMerge: messages.length > 0 && to === this.tree.childToMerge(nowMs),
+      hasLost: this.#lossNotices.delete(to),
+      log,
     }
 
-    return batches.size
+    if (mustArrive(call)) {
+      this.#openCalls++
+    }
+
+    this.#effects.push({ kind: 'call', to, call })
   }
 
   #sendGroups(socket: Socket, { peer }: Subscriber): void {

@@ -25,7 +25,7 @@ export interface LogSnapshot {
 }
 
 const ENTRY = t.record({ atMs: t.u64, message: t.sized(MESSAGE) })
-type Entry = t.Infer<typeof ENTRY>
+type LogEntry = t.Infer<typeof ENTRY>
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
@@ -35,7 +35,7 @@ export class ReplayLog {
    */
   completeSinceMs: number
   /** The reliable messages by id, oldest first. */
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, LogEntry>()
   #bytes = 0
   /** Unreliable messages are never replayed. Their ids serve to recognize duplicates. */
   readonly #unreliableIds = new BoundedMap<string, true>(REPLAY_MAX.messages)
@@ -88,7 +88,7 @@ export class ReplayLog {
   snapshot(nowMs: number, bytesMax = Number.POSITIVE_INFINITY): LogSnapshot {
     let { completeSinceMs } = this
     let bytes = 0
-    const included: Entry[] = []
+    const included: LogEntry[] = []
 
     for (const entry of [...this.#entries.values()].reverse()) {
       if (entry.atMs < nowMs - REPLAY_MS) {

@@ -6,7 +6,7 @@
 // could cross an ocean twice.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
-import { parentOf, ROOT } from '../address.ts'
+import { parentNode, ROOT } from '../address.ts'
 
 /**
  * Maximum number of children per object, because an object can make only six concurrent calls. It
@@ -65,7 +65,7 @@ export interface StoredTree {
   readonly isActive: boolean
 }
 
-interface Child {
+interface ChildState {
   size: number
   objects: number
   retainedUntilMs: number
@@ -87,7 +87,7 @@ export class Tree {
   outside: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
-  readonly #children = new Map<string, Child>()
+  readonly #children = new Map<string, ChildState>()
   /** For a regional node, the other regions as the root last listed them. */
   #siblings: readonly string[]
   /**
@@ -102,7 +102,7 @@ export class Tree {
     this.node = node
     this.localSize = localSize
     this.#socketsMax = socketsMax
-    this.#parent = parentOf(node)
+    this.#parent = parentNode(node)
     this.#stored = stored
     this.outside = stored?.outside ?? 0
     this.#siblings = stored?.regions ?? []
@@ -117,7 +117,7 @@ export class Tree {
   }
 
   get size(): number {
-    return this.#inside + this.outside
+    return this.#subtreeSize + this.outside
   }
 
   get objects(): number {
@@ -133,7 +133,7 @@ export class Tree {
     return this.node === ROOT ? [...this.#children.keys()].filter(isRegion) : this.#siblings
   }
 
-  get #inside(): number {
+  get #subtreeSize(): number {
     let size = this.localSize
     for (const child of this.#children.values()) {
       size += child.size
@@ -147,7 +147,7 @@ export class Tree {
    * published it.
    */
   nextHops(from: string | undefined, covered: readonly string[]): string[] {
-    const isFromBelow = from === undefined || parentOf(from) === this.node
+    const isFromBelow = from === undefined || parentNode(from) === this.node
     const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
     const below = [...this.#children.keys()].filter(
       (child) => child !== from && !covered.includes(child),
@@ -167,7 +167,7 @@ export class Tree {
       return nodes
     }
 
-    const inside = this.#inside
+    const inside = this.#subtreeSize
     const isDue =
       hasDrifted(inside, this.#reported.get(this.#parent)) ||
       (inside > 0 && nowMs >= this.#repeatAtMs)
@@ -175,29 +175,31 @@ export class Tree {
     return isDue ? [this.#parent, ...nodes] : nodes
   }
 
+  /** Returns the counts to send to a node, and remembers that they have been reported. */
   tallyFor(node: string, nowMs: number): Tally {
     const child = this.#children.get(node)
-    const isBelow = parentOf(node) === this.node
+    const isBelow = parentNode(node) === this.node
     if (isBelow) {
       this.#reported.set(node, this.size)
     }
 
     if (node === this.#parent) {
-      this.#reported.set(node, this.#inside)
+      this.#reported.set(node, this.#subtreeSize)
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
 
-    const size = isBelow ? this.size - (child?.size ?? 0) : this.#inside
+    const size = isBelow ? this.size - (child?.size ?? 0) : this.#subtreeSize
     return { size, objects: this.objects, regions: this.regions }
   }
 
+  /** Records the counts that the parent or a child has sent. */
   update(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
       this.outside = size
       if (isRegion(this.node)) {
         this.#siblings = regions.filter((region) => region !== this.node)
       }
-    } else if (parentOf(node) === this.node) {
+    } else if (parentNode(node) === this.node) {
       const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
       if (size > 0 || nowMs < retainedUntilMs) {
         this.#children.set(node, { size, objects, retainedUntilMs })
@@ -235,7 +237,9 @@ export class Tree {
       return region
     }
 
-    const [nearest] = [...(home === undefined ? [] : [home]), ...regions].sort(
+    // The topic has all the regions that it may have, so the subscriber joins the nearest one.
+    const candidates = home === undefined ? regions : [home, ...regions]
+    const [nearest] = candidates.toSorted(
       (a, b) => milesBetween(region, a) - milesBetween(region, b),
     )
     return nearest === home ? undefined : nearest
@@ -250,11 +254,14 @@ export class Tree {
 
     // Prefer existing children, because a new one cannot replay what a subscriber missed while
     // reconnecting.
-    names.sort((a, b) => Number(this.#children.has(b)) - Number(this.#children.has(a)))
+    const existing = names.filter((name) => this.#children.has(name))
+    const unused = names.filter((name) => !this.#children.has(name))
+    const candidates = [...existing, ...unused]
 
+    // Each round allows the children's subtrees to be one level deeper.
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
       const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
-      const child = names.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
+      const child = candidates.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
       if (child !== undefined) {
         return child
       }
@@ -281,7 +288,8 @@ export class Tree {
    * may bypass that node.
    */
   isEmpty(node = this.node): boolean {
-    return (node === this.node ? this.#inside : (this.#children.get(node)?.size ?? 0)) === 0
+    const size = node === this.node ? this.#subtreeSize : (this.#children.get(node)?.size ?? 0)
+    return size === 0
   }
 
   /**
@@ -304,19 +312,20 @@ export class Tree {
   changedRow(isActive: boolean): { readonly stored: StoredTree | undefined } | undefined {
     const before = this.#stored
     const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
-    if (
-      isNeeded ? before?.isActive === isActive && !this.#differsFrom(before) : before === undefined
-    ) {
+    if (!isNeeded) {
+      this.#stored = undefined
+      return before === undefined ? undefined : { stored: undefined }
+    }
+
+    const isCurrent = before?.isActive === isActive && !this.#differsFrom(before)
+    if (isCurrent) {
       return undefined
     }
 
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    this.#stored = isNeeded
-      ? { children, outside: this.outside, regions: this.#siblings, isActive }
-      : undefined
-
+    this.#stored = { children, outside: this.outside, regions: this.#siblings, isActive }
     return { stored: this.#stored }
   }
 

@@ -4,13 +4,13 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  answerReader,
   BLOCK_BYTES_MAX,
   BLOCK_HEAD_BYTES,
+  createAnswerReader,
+  createWantReader,
   encodeBlockHead,
   encodeMissing,
   encodeWant,
-  wantReader,
 } from '../../../protocol/dht/block-exchange/frames.ts'
 import { BLAKE3, SHA2_256 } from '../../../protocol/dht/types.ts'
 
@@ -51,7 +51,7 @@ describe('block frames', () => {
 
     fc.assert(
       fc.property(fc.array(fc.nat(1_000), { maxLength: 12 }), (cuts) => {
-        const [reader, answers] = [wantReader(), answerReader()]
+        const [reader, answers] = [createWantReader(), createAnswerReader()]
         expect(pieces(wanted, cuts).flatMap((piece) => [reader(piece)].flat())).toEqual(wants)
         expect(pieces(answered, cuts).flatMap((piece) => [answers(piece)].flat())).toEqual(
           blocks.map((bytes) => (bytes ? { kind: 'block', bytes } : { kind: 'missing' })),
@@ -61,21 +61,21 @@ describe('block frames', () => {
   })
 
   it('may carry the largest block, but not one byte more', () => {
-    const largest = answerReader()
+    const largest = createAnswerReader()
     expect(largest(encodeBlockHead(BLOCK_BYTES_MAX))).toEqual([])
     expect(largest(new Uint8Array(BLOCK_BYTES_MAX - 1))).toEqual([])
     expect(largest(new Uint8Array(1))).toHaveLength(1)
-    expect(answerReader()(encodeBlockHead(BLOCK_BYTES_MAX + 1))).toBe('too-large')
+    expect(createAnswerReader()(encodeBlockHead(BLOCK_BYTES_MAX + 1))).toBe('too-large')
     expect(BLOCK_HEAD_BYTES).toBe(encodeBlockHead(0).length)
   })
 
   it('are malformed if their kind or hash function is unknown', () => {
     for (const bytes of [[0], [2, 0], [1, 0x13], [255]]) {
-      expect(wantReader()(Uint8Array.from(bytes))).toBe('malformed')
+      expect(createWantReader()(Uint8Array.from(bytes))).toBe('malformed')
     }
 
     for (const bytes of [[0], [1], [4]]) {
-      expect(answerReader()(Uint8Array.from(bytes))).toBe('malformed')
+      expect(createAnswerReader()(Uint8Array.from(bytes))).toBe('malformed')
     }
   })
 })

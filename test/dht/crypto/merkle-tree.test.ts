@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { isInTree, treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
+import { buildMerkleTree, isInTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { flipped } from '../../core/session/handshake/peer-pair.ts'
 import { cases } from '../../support/cases.ts'
@@ -62,7 +62,7 @@ const keysOf = (count: number, name = 'key') =>
 
 describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', (count) => {
   const keys = keysOf(count)
-  const tree = treeOf(keys)
+  const tree = buildMerkleTree(keys)
   const head = { root: tree.root, count }
   const some = [...new Set([0, 1, count >> 1, count - 2, count - 1])].filter(
     (i) => i >= 0 && i < count,
@@ -111,13 +111,13 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
 
   it('gets a different root if a key is changed, added or moved', () => {
     const roots = [
-      treeOf(keys.with(0, keys[0] as Uint8Array)).root,
-      treeOf(keys.with(count - 1, sha256(LEAF))).root,
-      treeOf([...keys, sha256(LEAF)]).root,
+      buildMerkleTree(keys.with(0, keys[0] as Uint8Array)).root,
+      buildMerkleTree(keys.with(count - 1, sha256(LEAF))).root,
+      buildMerkleTree([...keys, sha256(LEAF)]).root,
     ]
 
     if (count > 1) {
-      roots.push(treeOf(keys.toReversed()).root)
+      roots.push(buildMerkleTree(keys.toReversed()).root)
     }
 
     expect(hex(roots[0] as Uint8Array)).toBe(hex(tree.root))
@@ -134,7 +134,7 @@ describe('an attacker who forges Merkle proofs', () => {
     Uint8Array,
   ]
 
-  const { root, path } = treeOf(keys)
+  const { root, path } = buildMerkleTree(keys)
   const upper = path(0).subarray(64)
 
   it('cannot pass off an inner node as a leaf', () => {
@@ -154,16 +154,16 @@ describe('an attacker who forges Merkle proofs', () => {
   })
 
   it('cannot use a path from another tree, or an empty tree', () => {
-    const other = treeOf(keysOf(8, 'other'))
+    const other = buildMerkleTree(keysOf(8, 'other'))
     expect(isInTree({ root, count: 8 }, keys[3] as Uint8Array, 3, path(3))).toBe(true)
     expect(isInTree({ root, count: 8 }, keys[3] as Uint8Array, 3, other.path(3))).toBe(false)
     expect(isInTree({ root: other.root, count: 8 }, keys[3] as Uint8Array, 3, path(3))).toBe(false)
     expect(isInTree({ root, count: 0 }, keys[0] as Uint8Array, 0, new Uint8Array())).toBe(false)
-    expect(() => treeOf([])).toThrow(RangeError)
+    expect(() => buildMerkleTree([])).toThrow(RangeError)
   })
 
   it('cannot claim a different number of keys', () => {
-    const five = treeOf(keysOf(5))
+    const five = buildMerkleTree(keysOf(5))
     const last = keysOf(5)[4] as Uint8Array
     expect(five.path(4).length).toBe(32)
 
@@ -179,7 +179,7 @@ it('matches RFC 6962 for any number of keys', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 70 }), fc.nat(), (count, place) => {
       const keys = keysOf(count, `${place}`)
-      const [tree, index] = [treeOf(keys), place % count]
+      const [tree, index] = [buildMerkleTree(keys), place % count]
       expect(hex(tree.root)).toBe(hex(rootBefore(keys)))
       expect(hex(tree.path(index))).toBe(
         hex(Buffer.concat(pathBefore(keys, index).map((one) => one))),
@@ -193,7 +193,7 @@ it('matches RFC 6962 for any number of keys', () => {
 })
 
 it('gives each Merkle path its own buffer, so that retaining one does not retain the others', () => {
-  const path = treeOf(keysOf(1_024)).path(7)
+  const path = buildMerkleTree(keysOf(1_024)).path(7)
   expect(path.length).toBe(320)
   expect(path.buffer.byteLength).toBe(320)
 })

@@ -8,7 +8,7 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
-import { treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
+import { buildMerkleTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import {
   isProvided,
   type ProviderListOptions,
@@ -66,7 +66,7 @@ const judged = async (bytes: Uint8Array, nowMs = NOW) => {
 /** Returns a list with a valid signature, even if its fields are invalid. */
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
-  const { root } = treeOf(sorted)
+  const { root } = buildMerkleTree(sorted)
   const covered = signedBytesOfList(
     { ...HOW, count: sorted.length, root, ...terms },
     by.key.publicKey,
@@ -106,9 +106,9 @@ describe('provider list', () => {
     expect(digest(three)).toMatchInlineSnapshot(
       `"5447 e289a1c2f01eae1706c35a21fc74f09633822ea03a89fffefead8d33f0e309be 57504b310001000001a3185c50000001..0ac11174d6e068bd"`,
     )
-    expect(hex(treeOf(keys.slice(0, 3).toSorted(compareBytes)).root)).toMatchInlineSnapshot(
-      `"d1b8bf1502d3eee335ac3ca693e6d34acd318f4c6c23b8ad597d61bd411aa38b"`,
-    )
+    expect(
+      hex(buildMerkleTree(keys.slice(0, 3).toSorted(compareBytes)).root),
+    ).toMatchInlineSnapshot(`"d1b8bf1502d3eee335ac3ca693e6d34acd318f4c6c23b8ad597d61bd411aa38b"`)
   })
 
   it('must have between 1 and 1,024 distinct 32-byte keys', async () => {
@@ -164,7 +164,9 @@ describe('provider list', () => {
   it('is refused if its root or its count does not match its keys', async () => {
     const two = keys.slice(0, 2)
     expect(await judged(await forged({}))).toBe('provided')
-    expect(await judged(await forged({ root: treeOf(keys.slice(0, 3)).root }))).toBe('wrong-key')
+    expect(await judged(await forged({ root: buildMerkleTree(keys.slice(0, 3)).root }))).toBe(
+      'wrong-key',
+    )
     expect(await judged(await forged({ count: 3 }))).toBe('malformed')
     const unsorted = two.toSorted(compareBytes).toReversed()
     expect(await judged(encodeList((await forged({})).slice(0, -64), unsorted))).toBe('malformed')

@@ -5,7 +5,7 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import { createIPNSRecord, marshalIPNSRecord } from 'ipns'
 import { expect, it } from 'vitest'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
-import { rootOf } from '../../../protocol/dht/key-space.ts'
+import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
 import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
@@ -17,7 +17,7 @@ import { cidText, randomBytes, suite } from '../http.edge.ts'
 async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
   const key = await generateKeyPair('Ed25519')
   const name = key.publicKey.toCID()
-  if (rootOf(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') {
+  if (rootPrefix(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') {
     return newName()
   }
 

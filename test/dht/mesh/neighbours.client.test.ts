@@ -6,7 +6,7 @@ import { newIdentity, openSuite } from '../../../client/core/identity/identity.t
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
-import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
+import { HELLO, loadLocalNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
@@ -35,7 +35,7 @@ async function neighbour() {
 
   const mesh = new Mesh(host, () => Promise.reject(new Error('this host makes no links')))
   await mesh.begin()
-  const { claim } = await localNode(
+  const { claim } = await loadLocalNode(
     { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
     Date.now(),
     noEnd(),

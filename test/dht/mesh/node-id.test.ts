@@ -12,13 +12,13 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
 import {
-  checkNode,
   DHT_NODE_ERA_MS,
   DHT_NODE_PROOF_OF_WORK_BITS,
-  eraOf,
-  isEra,
+  eraAt,
+  isCurrentEra,
   nodeId,
   nodePuzzle,
+  verifyNodeClaim,
 } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { hex } from '../../core/crypto/golden.ts'
@@ -52,23 +52,23 @@ async function found(peer: Uint8Array, era = ERA, bits = BITS): Promise<NodeClai
   return { era, proofOfWork: searcher.proofOfWork() }
 }
 const placed = (peer: Uint8Array, claim: NodeClaim, nowMs = NOW, bits = BITS) =>
-  checkNode(suite.hash, peer, claim, nowMs, bits)
+  verifyNodeClaim(suite.hash, peer, claim, nowMs, bits)
 
 describe('era of a node id', () => {
   it('is the number of weeks since 1970', () => {
-    expect(eraOf(0)).toBe(0)
-    expect(eraOf(DHT_NODE_ERA_MS - 1)).toBe(0)
-    expect(eraOf(DHT_NODE_ERA_MS)).toBe(1)
-    expect(eraOf(NOW)).toBe(ERA)
+    expect(eraAt(0)).toBe(0)
+    expect(eraAt(DHT_NODE_ERA_MS - 1)).toBe(0)
+    expect(eraAt(DHT_NODE_ERA_MS)).toBe(1)
+    expect(eraAt(NOW)).toBe(ERA)
   })
 
   it('is valid from ten minutes before its week begins until the end of the following week', () => {
     const begins = ERA * DHT_NODE_ERA_MS
-    expect(isEra(ERA, begins - DHT_AHEAD_MS - 1)).toBe(false)
-    expect(isEra(ERA, begins - DHT_AHEAD_MS)).toBe(true)
-    expect(isEra(ERA, begins + 2 * DHT_NODE_ERA_MS - 1)).toBe(true)
-    expect(isEra(ERA, begins + 2 * DHT_NODE_ERA_MS)).toBe(false)
-    expect(isEra(ERA + 0.5, begins)).toBe(false)
+    expect(isCurrentEra(ERA, begins - DHT_AHEAD_MS - 1)).toBe(false)
+    expect(isCurrentEra(ERA, begins - DHT_AHEAD_MS)).toBe(true)
+    expect(isCurrentEra(ERA, begins + 2 * DHT_NODE_ERA_MS - 1)).toBe(true)
+    expect(isCurrentEra(ERA, begins + 2 * DHT_NODE_ERA_MS)).toBe(false)
+    expect(isCurrentEra(ERA + 0.5, begins)).toBe(false)
   })
 })
 
@@ -86,12 +86,12 @@ describe('node id', () => {
 
   it('accepts a proof of work at the real difficulty, and rejects an easier one', async () => {
     const claim = { era: ERA, proofOfWork: PROOF_OF_ANN }
-    const id = await checkNode(suite.hash, ANN, claim, NOW)
+    const id = await verifyNodeClaim(suite.hash, ANN, claim, NOW)
     expect(id && hex(id)).toMatchInlineSnapshot(
       `"85e183cb82f8df28f0967be32db5bcee89f77806b629a77f83fda7a41b067a3b"`,
     )
     expect(DHT_NODE_PROOF_OF_WORK_BITS).toBe(20)
-    expect(await checkNode(suite.hash, ANN, await found(ANN), NOW)).toBeUndefined()
+    expect(await verifyNodeClaim(suite.hash, ANN, await found(ANN), NOW)).toBeUndefined()
   })
 
   it('is valid only with the peer, era and proof of work for which it was generated', async () => {
@@ -130,6 +130,8 @@ describe('node id', () => {
   it('is the same with every crypto implementation', async () => {
     const claim = await found(ANN)
     const pure = await suiteOf('pure')
-    expect(await checkNode(pure.hash, ANN, claim, NOW, BITS)).toEqual(await placed(ANN, claim))
+    expect(await verifyNodeClaim(pure.hash, ANN, claim, NOW, BITS)).toEqual(
+      await placed(ANN, claim),
+    )
   })
 })

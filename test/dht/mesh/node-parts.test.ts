@@ -8,15 +8,14 @@ import { MESH_PROVIDERS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import {
   MESH_HEDGE_MS_MAX,
   MESH_HEDGE_MS_MIN,
-  MESH_REPUBLISH_MS,
-  MeshRepublisher,
   PathTimeout,
-} from '../../../protocol/dht/mesh/lookups.ts'
+} from '../../../protocol/dht/mesh/path-timeout.ts'
 import {
   MESH_HELD_BYTES_MAX,
   MESH_HELD_RECORDS_MAX,
   RecordStore,
 } from '../../../protocol/dht/mesh/record-store.ts'
+import { MESH_REPUBLISH_MS, MeshRepublisher } from '../../../protocol/dht/mesh/republisher.ts'
 
 import {
   MESH_BUCKET_MAX,

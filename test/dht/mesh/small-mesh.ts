@@ -5,9 +5,9 @@ import { onTestFinished } from 'vitest'
 import { DropCounts } from '../../../protocol/core/base/drops.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import {
-  type Answer,
   encodeMesh,
   isRequest,
+  type MeshAnswer,
   type MeshMessage,
   type MeshRequest,
   tryDecodeMesh,
@@ -234,7 +234,7 @@ export function chainOf(net: MeshNet, count: number): Member[] {
 }
 
 /** Answers the last request that a scripted member received. */
-export function answers(net: MeshNet, member: Member, answer: (token: number) => Answer): void {
+export function answers(net: MeshNet, member: Member, answer: (token: number) => MeshAnswer): void {
   const { from, ask } = net.asked(member).at(-1)!
   net.says(member, from, answer(ask.token))
 }

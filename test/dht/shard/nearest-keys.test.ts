@@ -4,11 +4,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  bitsOf,
   compareBytes,
   compareDistance,
   hasPrefix,
-  keyBelow,
+  keyWithPrefix,
+  leadingBits,
   sharedBits,
 } from '../../../protocol/dht/key-space.ts'
 import { nearest } from '../../../protocol/dht/shard/record-view.ts'
@@ -83,9 +83,9 @@ describe('keyBelow()', () => {
   it('combines the leading bits of one key with the remaining bits of another', () => {
     fc.assert(
       fc.property(key, key, fc.integer({ min: 0, max: 256 }), (a, b, bits) => {
-        const mixed = keyBelow(a, bits, b)
+        const mixed = keyWithPrefix(a, bits, b)
         expect(sharedBits(a, mixed)).toBeGreaterThanOrEqual(bits)
-        expect(bitsOf(mixed, 256)).toBe(bitsOf(a, bits) + bitsOf(b, 256).slice(bits))
+        expect(leadingBits(mixed, 256)).toBe(leadingBits(a, bits) + leadingBits(b, 256).slice(bits))
       }),
     )
   })

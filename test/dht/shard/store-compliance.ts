@@ -2,7 +2,7 @@
 // SQLite in a Durable Object. Each test gets a new store and uses it synchronously.
 
 import { describe, expect, it } from 'vitest'
-import { compareBytes, firstBelow, keyBelow } from '../../../protocol/dht/key-space.ts'
+import { compareBytes, keyWithPrefix, lowestKey } from '../../../protocol/dht/key-space.ts'
 import type {
   ProviderRow,
   RecordRow,
@@ -91,7 +91,9 @@ type Tests = Readonly<Record<string, (shelf: Shelf) => void>>
 const TESTS: Tests = {
   'starts empty, and is not created by reads': ({ store, again }) => {
     expect(store.record('name', keyOf(1))).toBeUndefined()
-    expect(store.announced(firstBelow(''), keyBelow(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual([])
+    expect(store.announced(lowestKey(''), keyWithPrefix(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual(
+      [],
+    )
     expect(store.provider(keyOf(1), peerOf(1))).toBeUndefined()
     expect(store.providers(keyOf(1))).toEqual([])
     expect(store.head(noise('head', 32))).toBeUndefined()

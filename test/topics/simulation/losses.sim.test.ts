@@ -3,7 +3,7 @@
 // subscriber's neighbours have filled the gap.
 
 import { expect, it } from 'vitest'
-import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
+import { parentNode, ROOT } from '../../../protocol/topics/address.ts'
 import { REPLAY_MS } from '../../../protocol/topics/limits.ts'
 import { expectReleased, type Resources } from '../../support/released.ts'
 import type { SimPeer } from './peer.ts'
@@ -227,7 +227,7 @@ it.each([1_000, 20_000])(
       string,
       RelayObject,
     ]
-    const crashing = topic.relays.objectOf(parentOf(child[0]) as string)
+    const crashing = topic.relays.objectOf(parentNode(child[0]) as string)
 
     for (const peer of topic.all) {
       if (peer.object === crashing) {

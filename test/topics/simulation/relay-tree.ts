@@ -10,13 +10,9 @@ import {
   TOPIC_LIMITS,
   WRITE_MS,
 } from '../../../protocol/topics/relay/limits.ts'
-import {
-  type Redirect,
-  Relay,
-  type RelayEffect,
-  type RelayInput,
-} from '../../../protocol/topics/relay/machine.ts'
+import { Relay } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
+import type { Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
 import { centreOf, oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'

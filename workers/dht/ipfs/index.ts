@@ -11,23 +11,23 @@ import {
   DHT_IPNS_BYTES_MAX,
   DHT_PROVIDERS_ANSWERED_MAX,
 } from '../../../protocol/dht/limits.ts'
-import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { encodeIpns, readIpns } from '../../../protocol/dht/records/record.ts'
-import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
 import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
 import { hash } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
-import { cidOf, namedKey } from '../record-keys.ts'
+import { parseCid, parseKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
 import { withSource } from '../verified-requests.ts'
+import type { PeerEntry } from './peer-lists.ts'
+import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
-// ---- verifying IPNS records (the library is loaded on first use, because most edges never receive
-// such a record)
-
-/** Returns undefined if the record is malformed, expired, or not signed with the name's key. */
+/**
+ * Returns undefined if the record is malformed, expired, or not signed with the name's key. The
+ * library is loaded on first use, because most edges never receive an IPNS record.
+ */
 async function verifyIpns(
   name: Uint8Array,
   record: Uint8Array,
@@ -57,107 +57,10 @@ async function verifyIpns(
   }
 }
 
-// ---- peer lists, which are returned either as one JSON object or as newline-delimited JSON
-
-/** The schema `peer` of the Delegated Routing V1 HTTP API. */
-const RoutedPeer = s.object(
-  { Schema: s.only('peer'), ID: s.text(), Addrs: s.list(s.text()), Protocols: s.list(s.text()) },
-  'RoutedPeer',
-)
-type PeerEntry = s.TypeOf<typeof RoutedPeer>
-
-const MULTIHASH_SHA256 = [0x12, 0x20] as const
-/** Cache lifetimes of non-empty and empty responses. */
-const FOUND_SECONDS = 300
-const EMPTY_SECONDS = 15
-const NDJSON = 'application/x-ndjson'
-const UNKNOWN = 'unknown'
-
-/** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
-function peerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
-  const signed = record && readSigned(record)
-  const announcement = signed && tryDecodeAnnouncement(signed.value)
-  return {
-    Schema: 'peer',
-    // IPFS writes PeerIds without the multibase prefix.
-    ID: base58btc.baseEncode(Uint8Array.from([...MULTIHASH_SHA256, ...peer])),
-    Addrs: announcement?.addresses.filter((address) => address.startsWith('/')) ?? [],
-    Protocols: announcement?.capabilities ?? [],
-  }
-}
-
-interface Filters {
-  readonly addresses: readonly string[]
-  readonly protocols: readonly string[]
-}
-
-function filtersOf(c: EdgeContext): Filters {
-  const list = (name: string) => (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
-  return { addresses: list('filter-addrs'), protocols: list('filter-protocols') }
-}
-
-function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
-  const { Addrs, Protocols } = peer
-  const wantsProtocol =
-    protocols.length === 0 ||
-    protocols.some((name) => (name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)))
-  if (!wantsProtocol) {
-    return undefined
-  }
-
-  if (addresses.length === 0) {
-    return peer
-  }
-
-  if (Addrs.length === 0) {
-    return addresses.includes(UNKNOWN) ? peer : undefined
-  }
-
-  const left = Addrs.filter((address) => isWanted(address, addresses))
-  return left.length === 0 ? undefined : { ...peer, Addrs: left }
-}
-
-/**
- * Returns true if an address passes the filter. The address must not use any protocol that is
- * prefixed with `!`. If the filter also lists protocols without that prefix, the address must use
- * at least one of them.
- */
-function isWanted(address: string, filters: readonly string[]): boolean {
-  const parts = new Set(address.split('/'))
-  const wanted = filters.filter((filter) => !filter.startsWith('!') && filter !== UNKNOWN)
-
-  if (filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))) {
-    return false
-  }
-
-  return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
-}
-
-function answerPeers(
-  c: EdgeContext,
-  list: 'Providers' | 'Peers',
-  peers: readonly PeerEntry[],
-): Response {
-  const filters = filtersOf(c)
-  const entries = peers.flatMap((peer) => filtered(peer, filters) ?? [])
-  const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
-  const headers = {
-    'Cache-Control': `public, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
-  }
-
-  // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
-  c.header('Vary', 'Accept', { append: true })
-
-  if (!(c.req.header('Accept') ?? '').includes(NDJSON)) {
-    return c.json({ [list]: entries }, 200, headers)
-  }
-
-  const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
-  return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
-}
-
 const LIBP2P_KEY = 0x72
 const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
+/** Readers cache an IPNS record for at most this long, because its owner may replace it. */
+const IPNS_CACHE_SECONDS_MAX = 60
 
 const query = { network: s.networkName }
 const filters = {
@@ -243,7 +146,7 @@ const refuseFailure = (c: EdgeContext) =>
   refuse(c, 500, 'internal', 'the DHT did not answer; try again')
 
 async function findProviders(c: EdgeContext): Promise<Response> {
-  const named = namedKey(c.req.param('cid') ?? '')
+  const named = parseKey(c.req.param('cid') ?? '')
   if (named === undefined) {
     return refuseBadKey(c)
   }
@@ -257,17 +160,17 @@ async function findProviders(c: EdgeContext): Promise<Response> {
   }
 
   const found = answer.providers.map(({ peer }) => peer)
-  return answerPeers(c, 'Providers', await entriesOf(c, found))
+  return answerPeers(c, 'Providers', await describePeers(c, found))
 }
 
 async function findPeer(c: EdgeContext): Promise<Response> {
   const text = c.req.param('peer') ?? ''
-  const key = namedKey(text)?.key
+  const key = parseKey(text)?.key
 
   // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond
   // with "not found" rather than with an error.
   if (key === undefined) {
-    return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
+    return isIpfsPeerId(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   }
 
   const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
@@ -276,7 +179,7 @@ async function findPeer(c: EdgeContext): Promise<Response> {
   }
 
   return answer?.kind === 'record'
-    ? answerPeers(c, 'Peers', [peerEntry(key, answer.bytes)])
+    ? answerPeers(c, 'Peers', [toPeerEntry(key, answer.bytes)])
     : refuseFailure(c)
 }
 
@@ -284,8 +187,8 @@ async function findPeer(c: EdgeContext): Promise<Response> {
  * Returns the multihash of an IPNS name or a PeerId, or undefined if the text is not the CID of a
  * libp2p key.
  */
-function nameOf(text: string): Uint8Array | undefined {
-  const cid = cidOf(text)
+function parseIpnsName(text: string): Uint8Array | undefined {
+  const cid = parseCid(text)
   return cid?.code === LIBP2P_KEY ? cid.multihash.bytes : undefined
 }
 
@@ -293,12 +196,15 @@ function nameOf(text: string): Uint8Array | undefined {
  * Returns true if the text is an IPFS peer id, either as the CID of a libp2p key or as a base58
  * multihash.
  */
-function isPeerOfIpfs(text: string): boolean {
-  return (nameOf(text) ?? unlessThrown(() => decode(base58btc.baseDecode(text)))) !== undefined
+function isIpfsPeerId(text: string): boolean {
+  return (
+    parseIpnsName(text) !== undefined ||
+    unlessThrown(() => decode(base58btc.baseDecode(text))) !== undefined
+  )
 }
 
 async function findClosestPeers(c: EdgeContext): Promise<Response> {
-  const target = namedKey(c.req.param('key') ?? '')?.key
+  const target = parseKey(c.req.param('key') ?? '')?.key
   if (target === undefined) {
     return refuseBadKey(c)
   }
@@ -308,19 +214,18 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
     return refuseFailure(c)
   }
 
-  const entries = answer.records.map(({ key, bytes }) => peerEntry(key, bytes))
+  const entries = answer.records.map(({ key, bytes }) => toPeerEntry(key, bytes))
   return answerPeers(c, 'Peers', entries)
 }
 
 async function getIpns(c: EdgeContext): Promise<Response> {
-  const name = nameOf(c.req.param('name') ?? '')
+  const name = parseIpnsName(c.req.param('name') ?? '')
   if (name === undefined) {
     return refuseBadKey(c)
   }
 
-  const [answer] = await queryShards(c, [
-    { kind: 'get', key: await ipnsKey(hash, name), of: 'signed' },
-  ])
+  const key = await ipnsKey(hash, name)
+  const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
   if (answer?.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
   }
@@ -330,7 +235,8 @@ async function getIpns(c: EdgeContext): Promise<Response> {
     return refuseFailure(c)
   }
 
-  const seconds = Math.max(0, Math.min(60, Math.floor((answer.expiresAtMs - Date.now()) / 1_000)))
+  const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
+  const seconds = Math.max(0, Math.min(IPNS_CACHE_SECONDS_MAX, secondsLeft))
   const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}` }
   c.header('Vary', 'Accept', { append: true })
 
@@ -341,7 +247,7 @@ async function getIpns(c: EdgeContext): Promise<Response> {
  * No pass is required, because the record's signature proves that its author holds the name's key.
  */
 async function putIpns(c: EdgeContext): Promise<Response> {
-  const name = nameOf(c.req.param('name') ?? '')
+  const name = parseIpnsName(c.req.param('name') ?? '')
   if (name === undefined) {
     return refuseBadKey(c)
   }
@@ -349,17 +255,12 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
   const record = await verifyIpns(name, body)
   if (record === undefined) {
-    return refuse(
-      c,
-      422,
-      'unprocessable',
-      'the record is malformed, expired, or not signed by the key of the name',
-    )
+    const message = 'the record is malformed, expired, or not signed by the key of the name'
+    return refuse(c, 422, 'unprocessable', message)
   }
 
-  const [answer] = await queryShards(c, [
-    await withSource(c, { kind: 'put', record, owner: undefined }),
-  ])
+  const request = await withSource(c, { kind: 'put', record, owner: undefined })
+  const [answer] = await queryShards(c, [request])
   if (answer?.kind === 'stored') {
     return c.body(null, 200)
   }
@@ -370,15 +271,8 @@ async function putIpns(c: EdgeContext): Promise<Response> {
 
   const { reason, retryAfterMs } = answer
   const status = REFUSAL_STATUS[reason] ?? 422
-  return refuse(
-    c,
-    status,
-    status === 422 ? 'unprocessable' : reason,
-    `the record was refused: ${reason}`,
-    {
-      retryAfterMs,
-    },
-  )
+  const code = status === 422 ? 'unprocessable' : reason
+  return refuse(c, status, code, `the record was refused: ${reason}`, { retryAfterMs })
 }
 
 const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
@@ -390,7 +284,7 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
 }
 
 /** Looks up the announced addresses of all peers in one batch. */
-async function entriesOf(
+async function describePeers(
   c: EdgeContext,
   peers: readonly Uint8Array[],
 ): Promise<readonly PeerEntry[]> {
@@ -398,6 +292,6 @@ async function entriesOf(
   const answers = await queryShards(c, requests)
   return peers.map((peer, i) => {
     const answer = answers[i]
-    return peerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
+    return toPeerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
   })
 }

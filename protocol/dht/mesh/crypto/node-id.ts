@@ -32,7 +32,7 @@ export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 const FIRST_PUZZLE = Uint8Array.of(0)
 
 /** Returns the era that a time falls in, which is the number of whole weeks since 1970. */
-export function eraOf(nowMs: number): number {
+export function eraAt(nowMs: number): number {
   return Math.floor(nowMs / DHT_NODE_ERA_MS)
 }
 
@@ -40,8 +40,8 @@ export function eraOf(nowMs: number): number {
  * Returns true if the era is the current or the previous week. To allow for clock skew, the next
  * week is also accepted shortly before it begins.
  */
-export function isEra(era: number, nowMs: number): boolean {
-  return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
+export function isCurrentEra(era: number, nowMs: number): boolean {
+  return Number.isInteger(era) && era >= eraAt(nowMs) - 1 && era <= eraAt(nowMs + DHT_AHEAD_MS)
 }
 
 /** The input of the proof-of-work solver. `binding` is the PeerId. */
@@ -62,7 +62,7 @@ export async function nodePuzzle(
   return { challenge, binding: peer, bits, puzzles: 1 }
 }
 
-/** Derives the node id without verifying the claim. Use `checkNode` for other peers' claims. */
+/** Derives the node id without verifying the claim. Use `verifyNodeClaim` for other peers' claims. */
 export function nodeId(
   hash: Hash,
   peer: Uint8Array,
@@ -75,14 +75,14 @@ export function nodeId(
  * Verifies a claim and returns its node id, or undefined if the claim is out of date or its proof
  * of work is not valid for this peer.
  */
-export async function checkNode(
+export async function verifyNodeClaim(
   hash: Hash,
   peer: Uint8Array,
   claim: NodeClaim,
   nowMs: number,
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<Uint8Array | undefined> {
-  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs)) {
+  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isCurrentEra(claim.era, nowMs)) {
     return undefined
   }
 

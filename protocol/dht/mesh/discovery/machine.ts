@@ -17,20 +17,11 @@
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
 import { NEVER } from '../../../core/base/units.ts'
-import {
-  bitOf,
-  bitsOf,
-  compareBytes,
-  compareDistance,
-  hasPrefix,
-  sharedBits,
-} from '../../key-space.ts'
-
-/**
- * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with
- * that prefix find each other. The empty prefix is the root room.
- */
-export type Bits = string
+import { bitAt, compareBytes, leadingBits, sharedBits } from '../../key-space.ts'
+import type { LinkedNode } from './link-eviction.ts'
+import { leastUsefulPeer } from './link-eviction.ts'
+import type { Bits, DiscoveryMember } from './room-view.ts'
+import { RoomView } from './room-view.ts'
 
 interface DiscoveryConfig {
   readonly self: Uint8Array
@@ -42,17 +33,6 @@ interface DiscoveryConfig {
    * did not need it.
    */
   readonly isBackingOff: (peer: string) => boolean
-}
-
-/** A member of a room with a verified node id. */
-interface DiscoveryMember {
-  readonly peer: string
-  readonly node: Uint8Array
-  /**
-   * True if the member belongs to a child neighbourhood, and stays here only to signal that this
-   * room has split.
-   */
-  readonly isMarker: boolean
 }
 
 export type DiscoveryInput =
@@ -88,8 +68,6 @@ export type DiscoveryEffect =
   | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
 
-// ---- room names
-
 const PREFIX = 'waypost/mesh'
 
 /**
@@ -102,7 +80,7 @@ export function neighbourhoodRoom(bits: Bits): string {
 
 /** Returns the child neighbourhood that contains the node id. */
 function childOf(bits: Bits, node: Uint8Array): Bits {
-  return bits + bitOf(node, bits.length)
+  return bits + bitAt(node, bits.length)
 }
 
 /**
@@ -115,163 +93,13 @@ export function bucketRoom(
   depth: number,
   random: () => number,
 ): Bits {
-  let bits = `${bitsOf(self, bucket)}${1 - bitOf(self, bucket)}`
+  // The nodes of a bucket share its first `bucket` bits with us, and differ in the next one.
+  let bits = `${leadingBits(self, bucket)}${1 - bitAt(self, bucket)}`
   while (bits.length < depth) {
     bits += random() < 0.5 ? '0' : '1'
   }
 
   return bits
-}
-
-// ---- this node's view of one room and its members
-
-/**
- * How long existing members of a room wait for a new member to connect before they initiate the
- * connection themselves. This makes simultaneous offers rare.
- */
-export const DISCOVERY_CONNECT_DELAY_MS = 3_000
-/**
- * Maximum number of members that a node tracks per room, including members that joined only
- * temporarily. Further members are ignored.
- */
-export const DISCOVERY_MEMBERS_MAX = 256
-
-class RoomView {
-  readonly bits: Bits
-  readonly #self: Uint8Array
-  /** True if this node has tried to connect to a member. */
-  hasTriedMember = false
-  readonly #members = new Map<
-    string,
-    { readonly member: DiscoveryMember; readonly seenAtMs: number }
-  >()
-  /**
-   * These two lists are cached until the membership changes, because the machine reads them for
-   * every input.
-   */
-  #residents: readonly DiscoveryMember[] | undefined
-  #nearest: readonly DiscoveryMember[] | undefined
-  enteredAtMs: number | undefined
-  #lastSeenAtMs = 0
-
-  constructor(bits: Bits, self: Uint8Array) {
-    this.bits = bits
-    this.#self = self
-  }
-
-  get isIn(): boolean {
-    return this.enteredAtMs !== undefined
-  }
-
-  get members(): readonly DiscoveryMember[] {
-    return [...this.#members.values()].map(({ member }) => member)
-  }
-
-  /**
-   * Members whose node ids start with this room's prefix. Other members have joined only
-   * temporarily.
-   */
-  get residents(): readonly DiscoveryMember[] {
-    this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.bits, node))
-    return this.#residents
-  }
-
-  /** The residents, nearest to this node first. */
-  get nearest(): readonly DiscoveryMember[] {
-    this.#nearest ??= this.residents.toSorted((a, b) => compareDistance(a.node, b.node, this.#self))
-    return this.#nearest
-  }
-
-  markEntered(nowMs: number): void {
-    this.enteredAtMs = nowMs
-  }
-
-  setMember(member: DiscoveryMember, nowMs: number): void {
-    const known = this.#members.get(member.peer)
-    if (known === undefined && this.#members.size >= DISCOVERY_MEMBERS_MAX) {
-      return
-    }
-
-    this.#members.set(member.peer, { member, seenAtMs: known?.seenAtMs ?? nowMs })
-    this.#lastSeenAtMs = nowMs
-    this.#clearCache()
-  }
-
-  removeMember(peer: string): void {
-    if (this.#members.delete(peer)) {
-      this.#clearCache()
-    }
-  }
-
-  /**
-   * Returns true if this node should connect to the peer now. Of two members, the one that joined
-   * later connects immediately, while the other waits for DISCOVERY_CONNECT_DELAY_MS.
-   */
-  shouldConnect(peer: string, nowMs: number): boolean {
-    const seenAtMs = this.#members.get(peer)?.seenAtMs
-    if (seenAtMs === undefined || this.enteredAtMs === undefined) {
-      return false
-    }
-
-    return seenAtMs <= this.enteredAtMs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
-  }
-
-  #clearCache(): void {
-    this.#residents = undefined
-    this.#nearest = undefined
-  }
-
-  hasRecentJoins(nowMs: number): boolean {
-    return nowMs < this.#lastSeenAtMs + DISCOVERY_CONNECT_DELAY_MS
-  }
-}
-
-// ---- choosing which link to give up when the connection pool is full
-
-export interface Linked<P> {
-  readonly peer: P
-  readonly node: Uint8Array
-  /** True if the other peer initiated the link. */
-  readonly isInbound: boolean
-}
-
-/**
- * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often
- * cannot displace everyone else. Among the candidates, the oldest link in the fullest bucket is
- * chosen. Links to the `nearest` closest nodes are never closed. Returns undefined if no link can
- * be closed.
- */
-export function leastUsefulPeer<P>(
-  self: Uint8Array,
-  linked: readonly Linked<P>[],
-  nearest: number,
-  mayClose: (peer: P) => boolean = () => true,
-): P | undefined {
-  const far = linked.toSorted((a, b) => compareDistance(a.node, b.node, self)).slice(nearest)
-  const sizes = new Map<number, number>()
-  const sizeOf = ({ node }: Linked<P>) => sizes.get(sharedBits(self, node)) ?? 0
-
-  for (const one of far) {
-    sizes.set(sharedBits(self, one.node), sizeOf(one) + 1)
-  }
-
-  let worst: Linked<P> | undefined
-
-  // `linked` is sorted oldest first, so the oldest link wins a tie.
-  for (const one of linked) {
-    if (!far.includes(one) || !mayClose(one.peer)) {
-      continue
-    }
-
-    const isWorse =
-      worst === undefined ||
-      (one.isInbound === worst.isInbound ? sizeOf(one) > sizeOf(worst) : one.isInbound)
-    if (isWorse) {
-      worst = one
-    }
-  }
-
-  return worst?.peer
 }
 
 /**
@@ -333,7 +161,7 @@ interface BucketSearch {
 
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
   readonly #config: DiscoveryConfig
-  readonly #linked = new Map<string, Linked<string>>()
+  readonly #linked = new Map<string, LinkedNode<string>>()
   /** Peers that we are connecting to, each with the room in which we found it. */
   readonly #connecting = new Map<string, Bits>()
   /** When each peer that has just failed may be tried again. */
@@ -367,7 +195,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
   get neighbourhood(): Bits | undefined {
-    return this.#neighbourhood?.isIn === true ? this.#neighbourhood.bits : undefined
+    return this.#neighbourhood?.hasEntered === true ? this.#neighbourhood.bits : undefined
   }
 
   /**
@@ -403,19 +231,20 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         return
 
       case 'entered':
-        return this.#roomOf(input.room)?.markEntered(this.#nowMs)
+        return this.#findRoom(input.room)?.markEntered(this.#nowMs)
 
       case 'ended':
-        return this.#ended(input.room, input.isFull)
+        return this.#onRoomEnded(input.room, input.isFull)
 
       case 'seen':
-        return this.#roomOf(input.room)?.setMember(input.member, this.#nowMs)
+        return this.#findRoom(input.room)?.setMember(input.member, this.#nowMs)
 
       case 'gone':
-        return this.#roomOf(input.room)?.removeMember(input.peer)
+        return this.#findRoom(input.room)?.removeMember(input.peer)
 
       case 'linked': {
         const { peer, node } = input
+        // A link is inbound unless we were connecting to the peer. A known link keeps its direction.
         const isInbound = this.#linked.get(peer)?.isInbound ?? !this.#connecting.delete(peer)
         this.#linked.set(peer, { peer, node, isInbound })
         return
@@ -445,15 +274,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return
     }
 
-    if (this.#neighbourhood.isIn) {
+    // Either step may move the node to a room that it has yet to enter.
+    if (this.#neighbourhood.hasEntered) {
       this.#splitIfCrowded(this.#neighbourhood)
     }
 
-    if (this.#neighbourhood.isIn) {
+    if (this.#neighbourhood.hasEntered) {
       this.#mergeIfLonely(this.#neighbourhood)
     }
 
-    if (!this.#neighbourhood.isIn) {
+    if (!this.#neighbourhood.hasEntered) {
       return
     }
 
@@ -496,11 +326,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
       // All residents choose the same markers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
-      const before = residents.filter(
-        ({ node }) => compareBytes(node, this.#config.self) < 0,
-      ).length
-      if (isFull && before < DISCOVERY_MARKERS) {
-        this.#moveDeeper(neighbourhood, true)
+      const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
+      if (isFull && lowerIds.length < DISCOVERY_MARKERS) {
+        this.#moveDeeper(neighbourhood, { staysBehind: true })
       }
 
       return
@@ -508,16 +336,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     // A node that has just joined moves to the child room at once. Existing residents move at
     // random times, so that they do not all join it together.
-    const wait =
-      neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
-    this.#deeperAtMs ??= this.#nowMs + wait
+    const hasJustJoined = neighbourhood.enteredAtMs === this.#nowMs
+    const waitMs = hasJustJoined ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
+    this.#deeperAtMs ??= this.#nowMs + waitMs
 
     if (this.#nowMs >= this.#deeperAtMs) {
-      this.#moveDeeper(neighbourhood, markers < DISCOVERY_MARKERS)
+      this.#moveDeeper(neighbourhood, { staysBehind: markers < DISCOVERY_MARKERS })
     }
   }
 
-  #moveDeeper(neighbourhood: RoomView, staysBehind: boolean): void {
+  #moveDeeper(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
     if (staysBehind && this.#markedRoom === undefined) {
       this.#markedRoom = neighbourhood
       this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
@@ -551,7 +379,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#moveTo(neighbourhood.bits.slice(0, -1))
   }
 
-  #ended(bits: Bits, isFull: boolean): void {
+  #onRoomEnded(bits: Bits, isFull: boolean): void {
     const neighbourhood = this.#neighbourhood
     if (this.#markedRoom?.bits === bits) {
       this.#markedRoom = undefined
@@ -569,7 +397,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #connectToNearest(neighbourhood: RoomView): void {
-    let near = 0
+    let nearCount = 0
     for (const { peer } of neighbourhood.nearest) {
       if (!this.#linked.has(peer) && this.#isBackingOff(peer)) {
         continue
@@ -579,7 +407,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         this.#connect(neighbourhood, peer)
       }
 
-      if (++near === DISCOVERY_NEAREST) {
+      nearCount++
+      if (nearCount === DISCOVERY_NEAREST) {
         return
       }
     }
@@ -600,13 +429,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       if (bucket >= neighbourhood.bits.length) {
         this.#connectToBucket(neighbourhood, bucket)
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
-        const bits = bucketRoom(
-          this.#config.self,
-          bucket,
-          neighbourhood.bits.length,
-          this.#config.random,
-        )
-
+        const { self, random } = this.#config
+        const bits = bucketRoom(self, bucket, neighbourhood.bits.length, random)
         this.#search = { bucket, room: this.#enter(bits) }
       }
     }
@@ -625,7 +449,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #continueSearch(): void {
     const search = this.#search
-    if (search?.room.isIn !== true) {
+    if (search?.room.hasEntered !== true) {
       return
     }
 
@@ -634,7 +458,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return this.#endSearch(search)
     }
 
-    if ([...this.#connecting.values()].includes(room.bits)) {
+    const isConnecting = [...this.#connecting.values()].includes(room.bits)
+    if (isConnecting) {
       return
     }
 
@@ -644,22 +469,24 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     this.#endSearch(search)
 
-    const shorter = bucket + 1 + ((room.bits.length - bucket - 1) >>> 1)
-    if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) {
+    // Halve the part of the prefix that goes beyond the bucket's own.
+    const bucketBits = bucket + 1
+    const shorterLength = bucketBits + ((room.bits.length - bucketBits) >>> 1)
+    if (shorterLength === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) {
       return
     }
 
-    this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorter)) }
+    this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorterLength)) }
   }
 
   #connectToBucket(room: RoomView, bucket: number): boolean {
     const { self, random } = this.#config
-    const some = room.members.filter(
+    const candidates = room.members.filter(
       ({ peer, node }) => sharedBits(self, node) === bucket && !this.#isBackingOff(peer),
     )
-    const one = pickOne(some, random)
+    const chosen = pickOne(candidates, random)
 
-    return one !== undefined && this.#connect(room, one.peer)
+    return chosen !== undefined && this.#connect(room, chosen.peer)
   }
 
   #connect(room: RoomView, peer: string): boolean {
@@ -684,7 +511,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     )
   }
 
-  #roomOf(bits: Bits): RoomView | undefined {
+  #findRoom(bits: Bits): RoomView | undefined {
     return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find(
       (room) => room?.bits === bits,
     )

@@ -2,12 +2,19 @@
 // inbound links are closed before outbound ones.
 
 import { expect, it } from 'vitest'
-import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import {
+  type LinkedNode,
+  leastUsefulPeer,
+} from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
 import { at } from '../small-mesh.ts'
 
 const SELF = at('')
-const chosen = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: false })
-const came = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: true })
+const chosen = (bits: string): LinkedNode<string> => ({
+  peer: bits,
+  node: at(bits),
+  isInbound: false,
+})
+const came = (bits: string): LinkedNode<string> => ({ peer: bits, node: at(bits), isInbound: true })
 
 it('evicts the oldest inbound link in the fullest bucket', () => {
   const linked = [chosen('1'), came('01'), came('11'), came('101'), came('011'), chosen('111')]

@@ -2,11 +2,13 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  DISCOVERY_CONNECT_DELAY_MS,
   DISCOVERY_MARKERS,
-  DISCOVERY_MEMBERS_MAX,
   DISCOVERY_NEAREST,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import {
+  DISCOVERY_CONNECT_DELAY_MS,
+  DISCOVERY_MEMBERS_MAX,
+} from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import { Alone, among, asked, enter, moved, names, placed, say } from './single-machine.ts'
 
 describe('link discovery', () => {

@@ -10,11 +10,11 @@ import {
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
-  type Bits,
   type DiscoveryEffect,
   type DiscoveryInput,
   DiscoveryMachine,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 import { World } from '../../../sim/simulator.ts'

@@ -2,12 +2,12 @@
 
 import { expect } from 'vitest'
 import {
-  type Bits,
   DISCOVERY_MARKERS,
   type DiscoveryEffect,
   type DiscoveryInput,
   DiscoveryMachine,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 
 export const placed = (...first: readonly number[]) => {
   const place = new Uint8Array(32)

@@ -4,10 +4,8 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  type Bits,
   DISCOVERY_BITS_MAX,
   DISCOVERY_BUSY_MS,
-  DISCOVERY_CONNECT_DELAY_MS,
   DISCOVERY_IDLE_MS,
   DISCOVERY_LONELY_MS,
   DISCOVERY_MARKERS,
@@ -18,6 +16,10 @@ import {
   DISCOVERY_SPREAD_MS,
   DiscoveryMachine,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import {
+  type Bits,
+  DISCOVERY_CONNECT_DELAY_MS,
+} from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import { Alone, among, enter, leave, moved, names, placed, say } from './single-machine.ts'
 
 describe('a node choosing its neighbourhood', () => {

@@ -4,7 +4,10 @@
 
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
-import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import {
+  type LinkedNode,
+  leastUsefulPeer,
+} from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
 import {
   encodeMesh,
@@ -52,7 +55,7 @@ export interface CrowdOptions {
 interface Peer {
   readonly number: number
   readonly machine: MeshNode | undefined
-  readonly links: Map<number, Linked<number>>
+  readonly links: Map<number, LinkedNode<number>>
   alarm: ScheduledEvent | undefined
 }
 

@@ -1,0 +1,102 @@
+// Converts between the DHT's records and the mesh machine's items. To the machine, a record and a
+// provider entry look alike: both are bytes with an expiry time and a version.
+
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
+import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
+import type {
+  LookupResult,
+  PublicationKind,
+  VerifiedItem,
+} from '../../../protocol/dht/mesh/types.ts'
+import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
+import {
+  type DhtAnswer,
+  expiryOf,
+  type Key,
+  type ProvidedHead,
+  type ProvidedKey,
+  type ProviderEntry,
+  type StoredRecord,
+  type Verified,
+} from '../../../protocol/dht/types.ts'
+
+/** Returns undefined if the bytes are invalid, or belong to another key. */
+export async function verifyItem(
+  suite: VerifyingSuite,
+  itemKind: PublicationKind,
+  key: Key,
+  bytes: Uint8Array,
+  nowMs: number,
+): Promise<VerifiedItem | undefined> {
+  if (itemKind === 'record') {
+    const record = await verifyRecord(suite, bytes, key, nowMs)
+    return typeof record === 'string' ? undefined : recordToItem(record, nowMs)
+  }
+
+  const read = readProvidedKey(bytes)
+  if (read === undefined || !equalBytes(read.provided.key, key)) {
+    return undefined
+  }
+
+  const head = await verifyProvidedKey(suite, read.head.bytes, read.provided, nowMs)
+  return typeof head === 'string' ? undefined : providedKeyToItem(head, read.provided)
+}
+
+export function recordToItem(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
+  const { bytes } = record
+  if (record.kind === 'value') {
+    const expiresAtMs = nowMs + record.ttlSeconds * 1_000
+    return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
+  }
+
+  const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : expiryOf(record)
+  const { sequence, digest } = record
+  return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
+}
+
+export function providedKeyToItem(
+  head: Verified<ProvidedHead>,
+  provided: ProvidedKey,
+): VerifiedItem {
+  return {
+    bytes: encodeProvidedKey(head.bytes, provided),
+    expiresAtMs: expiryOf(head),
+    final: false,
+    // For each key, the entry from a peer's newest provider list wins.
+    sequence: BigInt(head.createdMs),
+    digest: head.id,
+    peer: head.peer,
+  }
+}
+
+export function toRecordAnswer({ items: [best] }: LookupResult): DhtAnswer {
+  if (best === undefined) {
+    return { kind: 'nothing' }
+  }
+
+  return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
+}
+
+/**
+ * Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because
+ * each has signed its own list.
+ */
+export function toProvidersAnswer({ items }: LookupResult, limit: number): DhtAnswer {
+  const heads: Uint8Array[] = []
+  const providers: ProviderEntry[] = []
+
+  for (const { bytes, expiresAtMs, peer } of items.slice(0, limit)) {
+    const entry = readProvidedKey(bytes)
+    if (entry === undefined || peer === undefined) {
+      continue
+    }
+
+    const { index, path } = entry.provided
+    providers.push({ peer, head: heads.length, index, path, expiresAtMs })
+    heads.push(entry.head.bytes)
+  }
+
+  return { kind: 'providers', heads, providers }
+}

@@ -1,0 +1,42 @@
+// Encodes this client's announcement: the application's fields, plus the client's node id and edges
+// if they fit.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
+import { type Announcement, encodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+
+/** Number of bytes to reserve in the announcement's JSON for the proof of this client's node id. */
+const NODE_CLAIM_BYTES = 64
+
+export type ClientFields = Pick<Announcement, 'node' | 'edges'>
+
+/**
+ * Encodes an announcement. Throws a RangeError if the application's fields are invalid or too long.
+ */
+export function encodeOwnAnnouncement(
+  fields: Omit<Announcement, keyof ClientFields>,
+  { node, edges = [] }: ClientFields = {},
+): Uint8Array<ArrayBuffer> {
+  const bytes = encodeAnnouncement(fields)
+
+  let bytesLeft = DHT_ANNOUNCEMENT_BYTES_MAX - bytes.length
+  const tryReserve = (bytesMore: number) => {
+    if (bytesMore > bytesLeft) {
+      return false
+    }
+
+    bytesLeft -= bytesMore
+    return true
+  }
+
+  const included: { node?: Announcement['node']; edges?: Announcement['edges'] } = {}
+  if (node !== undefined && tryReserve(NODE_CLAIM_BYTES)) {
+    included.node = node
+  }
+
+  if (edges.length > 0 && tryReserve(utf8(JSON.stringify({ edges })).length)) {
+    included.edges = edges
+  }
+
+  return encodeAnnouncement({ ...fields, ...included })
+}

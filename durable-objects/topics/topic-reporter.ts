@@ -1,0 +1,76 @@
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { TopicAddress } from '../../protocol/topics/address.ts'
+import type { Relay } from '../../protocol/topics/relay/machine.ts'
+import { hasDrifted } from '../../protocol/topics/relay/tree.ts'
+import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+
+/**
+ * Minimum length of the window for measuring the message rate. It equals the time for which an idle
+ * object stays in memory.
+ */
+const WINDOW_MIN_MS = 10_000
+
+export class TopicReporter {
+  readonly #reporter: MetricsReporter
+  readonly #topic: TopicAddress
+  #last: TopicSummary | undefined
+  /** The start of the current measurement window. */
+  #window = { atMs: Date.now(), messages: 0 }
+
+  constructor(env: MetricsEnv, topic: TopicAddress) {
+    this.#topic = topic
+    const source = {
+      kind: 'topic',
+      network: topic.network,
+      name: `${topic.tag}/${topic.name}`,
+    } as const
+
+    this.#reporter = new MetricsReporter(env, source, () => {
+      const size = this.#last?.size
+      return {
+        gauges: size ? { size } : undefined,
+        detail: this.#last,
+        lifetimeMs: TOPIC_LISTED_MS,
+      }
+    })
+  }
+
+  /**
+   * Sends a report after the object wakes, and then once per reporting interval. A report is also
+   * sent when the number of relay objects changes, or when the number of subscribers changes by
+   * over 10%.
+   */
+  observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
+    const { size, objects, regions } = tree
+    const { everyMs } = this.#reporter
+
+    const last = this.#last
+    const isUnchanged = last?.objects === objects && !hasDrifted(size, last.size)
+    if (isUnchanged && nowMs - last.reportedAtMs < everyMs) {
+      return
+    }
+
+    const passedMs = nowMs - this.#window.atMs
+    const windowMinMs = Math.min(WINDOW_MIN_MS, everyMs)
+    const newMessages = messages - this.#window.messages
+    const messagesPerSecond = (newMessages * 1_000) / Math.max(passedMs, windowMinMs)
+
+    if (passedMs >= windowMinMs) {
+      this.#window = { atMs: nowMs, messages }
+    }
+
+    const { name, tag } = this.#topic
+    this.#last = {
+      name,
+      hasPassword: tag !== '',
+      size,
+      messagesPerSecond,
+      objects,
+      regions,
+      reportedAtMs: nowMs,
+    }
+
+    this.#reporter.changed(payer)
+  }
+}

@@ -1,0 +1,44 @@
+import { compareDistance, sharedBits } from '../../key-space.ts'
+
+export interface LinkedNode<P> {
+  readonly peer: P
+  readonly node: Uint8Array
+  /** True if the other peer initiated the link. */
+  readonly isInbound: boolean
+}
+
+/**
+ * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often
+ * cannot displace everyone else. Among the candidates, the oldest link in the fullest bucket is
+ * chosen. Links to the `nearest` closest nodes are never closed. Returns undefined if no link can
+ * be closed.
+ */
+export function leastUsefulPeer<P>(
+  self: Uint8Array,
+  linked: readonly LinkedNode<P>[],
+  nearest: number,
+  mayClose: (peer: P) => boolean = () => true,
+): P | undefined {
+  const nearestFirst = linked.toSorted((a, b) => compareDistance(a.node, b.node, self))
+  const distant = nearestFirst.slice(nearest)
+
+  const sizes = new Map<number, number>()
+  const bucketSize = ({ node }: LinkedNode<P>) => sizes.get(sharedBits(self, node)) ?? 0
+  for (const link of distant) {
+    sizes.set(sharedBits(self, link.node), bucketSize(link) + 1)
+  }
+
+  const isLessUseful = (link: LinkedNode<P>, other: LinkedNode<P>) =>
+    link.isInbound === other.isInbound ? bucketSize(link) > bucketSize(other) : link.isInbound
+
+  // `linked` is sorted oldest first, so the oldest link wins a tie.
+  let worst: LinkedNode<P> | undefined
+  for (const link of linked) {
+    const isCandidate = distant.includes(link) && mayClose(link.peer)
+    if (isCandidate && (worst === undefined || isLessUseful(link, worst))) {
+      worst = link
+    }
+  }
+
+  return worst?.peer
+}

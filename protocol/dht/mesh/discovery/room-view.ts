@@ -1,0 +1,119 @@
+import { compareDistance, hasPrefix } from '../../key-space.ts'
+
+/**
+ * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with
+ * that prefix find each other. The empty prefix is the root room.
+ */
+export type Bits = string
+
+/** A member of a room with a verified node id. */
+export interface DiscoveryMember {
+  readonly peer: string
+  readonly node: Uint8Array
+  /**
+   * True if the member belongs to a child neighbourhood, and stays here only to signal that this
+   * room has split.
+   */
+  readonly isMarker: boolean
+}
+
+/**
+ * How long existing members of a room wait for a new member to connect before they initiate the
+ * connection themselves. This makes simultaneous offers rare.
+ */
+export const DISCOVERY_CONNECT_DELAY_MS = 3_000
+/**
+ * Maximum number of members that a node tracks per room, including members that joined only
+ * temporarily. Further members are ignored.
+ */
+export const DISCOVERY_MEMBERS_MAX = 256
+
+export class RoomView {
+  readonly bits: Bits
+  readonly #self: Uint8Array
+  /** True if this node has tried to connect to a member. */
+  hasTriedMember = false
+  readonly #members = new Map<
+    string,
+    { readonly member: DiscoveryMember; readonly seenAtMs: number }
+  >()
+  /**
+   * These two lists are cached until the membership changes, because the machine reads them for
+   * every input.
+   */
+  #residents: readonly DiscoveryMember[] | undefined
+  #nearest: readonly DiscoveryMember[] | undefined
+  enteredAtMs: number | undefined
+  #lastSeenAtMs = 0
+
+  constructor(bits: Bits, self: Uint8Array) {
+    this.bits = bits
+    this.#self = self
+  }
+
+  get hasEntered(): boolean {
+    return this.enteredAtMs !== undefined
+  }
+
+  get members(): readonly DiscoveryMember[] {
+    return [...this.#members.values()].map(({ member }) => member)
+  }
+
+  /**
+   * Members whose node ids start with this room's prefix. Other members have joined only
+   * temporarily.
+   */
+  get residents(): readonly DiscoveryMember[] {
+    this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.bits, node))
+    return this.#residents
+  }
+
+  /** The residents, nearest to this node first. */
+  get nearest(): readonly DiscoveryMember[] {
+    this.#nearest ??= this.residents.toSorted((a, b) => compareDistance(a.node, b.node, this.#self))
+    return this.#nearest
+  }
+
+  markEntered(nowMs: number): void {
+    this.enteredAtMs = nowMs
+  }
+
+  setMember(member: DiscoveryMember, nowMs: number): void {
+    const known = this.#members.get(member.peer)
+    if (known === undefined && this.#members.size >= DISCOVERY_MEMBERS_MAX) {
+      return
+    }
+
+    this.#members.set(member.peer, { member, seenAtMs: known?.seenAtMs ?? nowMs })
+    this.#lastSeenAtMs = nowMs
+    this.#clearCache()
+  }
+
+  removeMember(peer: string): void {
+    if (this.#members.delete(peer)) {
+      this.#clearCache()
+    }
+  }
+
+  /**
+   * Returns true if this node should connect to the peer now. Of two members, the one that joined
+   * later connects immediately, while the other waits for DISCOVERY_CONNECT_DELAY_MS.
+   */
+  shouldConnect(peer: string, nowMs: number): boolean {
+    const seenAtMs = this.#members.get(peer)?.seenAtMs
+    if (seenAtMs === undefined || this.enteredAtMs === undefined) {
+      return false
+    }
+
+    return seenAtMs <= this.enteredAtMs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
+  }
+
+  #clearCache(): void {
+    this.#residents = undefined
+    this.#nearest = undefined
+  }
+
+  hasRecentJoins(nowMs: number): boolean {
+    return nowMs < this.#lastSeenAtMs + DISCOVERY_CONNECT_DELAY_MS
+  }
+}

@@ -1,0 +1,108 @@
+// Decides whether a new record replaces the stored one.
+//
+// Writing a row costs a thousand times as much as reading one, and peers refresh their records
+// constantly. A refresh is therefore skipped while the stored record still has enough lifetime
+// left.
+
+import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
+import { compareBytes } from '../key-space.ts'
+import { DHT_TTL_MS_MAX } from '../limits.ts'
+import { SIGNATURE_BYTES } from '../records/layout.ts'
+import type { StoredRecord } from '../types.ts'
+import { expiryOf } from '../types.ts'
+import type { RecordRow } from './types.ts'
+
+// The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
+const TIMES_AT = 16
+const TIMES_END = 28
+
+/** Returns the row of a new record. The caller may set a later `endsAtMs`. */
+export function toRecordRow(
+  record: StoredRecord,
+  owner: Uint8Array | undefined,
+  nowMs: number,
+): RecordRow {
+  const expiresAtMs = cappedExpiryMs(record, nowMs)
+  const isValue = record.kind === 'value'
+  return {
+    slot: record.kind,
+    key: record.key,
+    owner: owner ?? NO_BYTES,
+    sequence: isValue ? 0n : record.sequence,
+    digest: isValue ? NO_BYTES : record.digest,
+    expiresAtMs,
+    endsAtMs: expiresAtMs,
+    bytes: record.bytes,
+  }
+}
+
+function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
+  switch (record.kind) {
+    case 'value':
+      return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MAX.value)
+    case 'ipns':
+      return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
+    default:
+      return Math.min(expiryOf(record), nowMs + DHT_TTL_MS_MAX[record.kind])
+  }
+}
+
+/**
+ * `leave` means that the stored record has the same content and enough lifetime left, so nothing
+ * needs to be written.
+ */
+type WriteVerdict = 'write' | 'leave' | 'stale'
+
+/** Compares a new row with the stored one. The stored row must not have expired. */
+export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  if (next.sequence !== existing.sequence) {
+    return next.sequence > existing.sequence ? 'write' : 'stale'
+  }
+
+  const order = compareBytes(next.digest, existing.digest)
+  const isRefresh =
+    next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes))
+  if (isRefresh) {
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+  }
+
+  if (order === 0) {
+    return 'leave'
+  }
+
+  // IPNS republishes a record with the same sequence number and a later expiry.
+  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs) {
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+  }
+
+  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) {
+    return 'stale'
+  }
+
+  return order > 0 ? 'write' : 'stale'
+}
+
+/**
+ * Returns true if a refresh extends the record, and the stored record has at most a quarter of the
+ * new lifetime left.
+ */
+export function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number): boolean {
+  return nextEndMs > existingEndMs && (existingEndMs - nowMs) * 4 <= nextEndMs - nowMs
+}
+
+/** Returns true if two records differ at most in their creation time, TTL and signature. */
+function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
+  if (a.length !== b.length) {
+    return false
+  }
+
+  const end = a.length - SIGNATURE_BYTES
+  for (let index = 0; index < end; index++) {
+    const isTimeField = index >= TIMES_AT && index < TIMES_END
+    if (!isTimeField && a[index] !== b[index]) {
+      return false
+    }
+  }
+
+  return true
+}

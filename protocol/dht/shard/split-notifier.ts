@@ -1,0 +1,52 @@
+// Schedules the reports with which a shard tells its parent about splits, and repeats them until
+// the parent has confirmed them.
+
+import { backoffMs } from '../../core/base/backoff.ts'
+import { NEVER } from '../../core/base/units.ts'
+
+/**
+ * Backoff for reporting a split to the parent. Until the report gets through, callers need one
+ * extra redirect.
+ */
+const SHARD_SPLIT_REPORT_BASE_MS = 2_000
+const SHARD_SPLIT_REPORT_MAX_MS = 300_000
+
+export class SplitNotifier {
+  readonly #unreported = new Set<string>()
+  #atMs = 0
+  #tries = 0
+
+  get atMs(): number {
+    return this.#unreported.size === 0 ? NEVER : this.#atMs
+  }
+
+  add(prefix: string): void {
+    this.#unreported.add(prefix)
+    this.#tries = 0
+    this.#atMs = 0
+  }
+
+  /** Returns the splits to report now, and schedules the next report. */
+  due(nowMs: number): string[] {
+    if (this.atMs > nowMs) {
+      return []
+    }
+
+    this.postpone(nowMs)
+    return [...this.#unreported]
+  }
+
+  acknowledged(prefixes: readonly string[]): void {
+    for (const prefix of prefixes) {
+      this.#unreported.delete(prefix)
+    }
+
+    this.#tries = 0
+  }
+
+  postpone(nowMs: number): void {
+    const delayMs = backoffMs(this.#tries, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
+    this.#tries++
+    this.#atMs = nowMs + delayMs
+  }
+}

@@ -1,0 +1,49 @@
+// The regions of a deployment. Each of these "sites" has its own shards, and eventually holds every
+// record.
+
+import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
+import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
+import type { ShardSite } from './shard-tree.ts'
+
+export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
+
+export const SITE_SETTINGS = {
+  DHT_REGIONS: text<readonly ShardSite[]>(
+    'Comma-separated location hints of the regions that each hold a full copy of the [DHT](../protocol/dht/README.md#regions). Never change the first one',
+    '',
+    `must list regions from ${REGIONS.join(', ')}, each at most once`,
+    parseSites,
+  ),
+}
+
+type SiteSettings = RawValuesOf<typeof SITE_SETTINGS>
+
+/** Throws RangeError if the setting is invalid. */
+export function readSites({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[] {
+  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
+}
+
+/**
+ * Sorts sites by their distance from a region. If the region is unknown, the order is unchanged.
+ */
+export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
+  if (from === '' || sites.length === 1) {
+    return sites
+  }
+
+  return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
+}
+
+function parseSites(raw: string): readonly ShardSite[] | undefined {
+  if (raw === '') {
+    return ONE_SITE
+  }
+
+  const names = raw.split(',').map((name) => name.trim())
+  const known = names.filter(isRegion)
+  if (known.length < names.length || new Set(known).size < known.length) {
+    return undefined
+  }
+
+  return known.map((hint, index) => ({ region: index === 0 ? '' : hint, hint }))
+}

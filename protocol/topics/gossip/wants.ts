@@ -1,0 +1,144 @@
+// Tracks the messages and publisher keys that neighbours have announced and we still lack. It
+// requests each from one neighbour at a time, and reports which neighbours deliver what they
+// announced.
+
+import { NEVER } from '../../core/base/units.ts'
+import { idFrames } from '../frames.ts'
+import { ID_BYTES } from '../message.ts'
+import type { GossipSettings } from './limits.ts'
+import type { Emit } from './types.ts'
+
+interface WantedItem {
+  /**
+   * Neighbours that have announced the message or key, and from which we have not requested it yet.
+   */
+  readonly sources: string[]
+  requestAtMs: number
+}
+
+export class Wants {
+  wakeAtMs = NEVER
+  readonly #settings: GossipSettings
+  readonly #emit: Emit
+  readonly #wanted = new Map<string, WantedItem>()
+  /**
+   * The deadline of each open request, keyed by id and neighbour. The entries are ordered by
+   * deadline.
+   */
+  readonly #deadlines = new Map<string, number>()
+
+  constructor(settings: GossipSettings, emit: Emit) {
+    this.#settings = settings
+    this.#emit = emit
+  }
+
+  /**
+   * `requestAtMs` delays the request, so that a working relay has time to deliver the message
+   * first.
+   */
+  announced(id: string, source: string, requestAtMs: number): void {
+    const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
+    this.#wanted.set(id, wanted)
+
+    if (!wanted.sources.includes(source)) {
+      wanted.sources.push(source)
+    }
+
+    this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
+  }
+
+  request(neighbour: string, ids: readonly string[], nowMs: number): void {
+    const deadlineMs = nowMs + this.#settings.promiseMs
+    for (const id of ids) {
+      const key = deadlineKey(id, neighbour)
+      if (!this.#deadlines.has(key)) {
+        this.#deadlines.set(key, deadlineMs)
+      }
+    }
+
+    this.wakeAtMs = Math.min(this.wakeAtMs, deadlineMs)
+
+    const sessions = ids.filter(isSessionId)
+    const messageIds = ids.filter((id) => !isSessionId(id))
+    const publisherKeys = sessions.map(
+      (session) => ({ kind: 'wantPublisherKey', session }) as const,
+    )
+    const messages = idFrames('want', messageIds)
+    this.#emit({ kind: 'send', to: neighbour, frames: [...publisherKeys, ...messages] })
+  }
+
+  /**
+   * Records that a neighbour has sent a message or key. Returns true if we had requested it from
+   * that neighbour.
+   */
+  answered(id: string, neighbour: string): boolean {
+    if (this.#deadlines.size === 0 || !this.#deadlines.delete(deadlineKey(id, neighbour))) {
+      return false
+    }
+
+    this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
+    return true
+  }
+
+  found(id: string): void {
+    this.#wanted.delete(id)
+  }
+
+  wake(nowMs: number): void {
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
+    this.wakeAtMs = NEVER
+    this.#requestDue(nowMs)
+    this.#reportOverdue(nowMs)
+  }
+
+  /** Requests each id that is due from its next source, and gives up on those that have none. */
+  #requestDue(nowMs: number): void {
+    const requests = new Map<string, string[]>()
+    for (const [id, wanted] of this.#wanted) {
+      if (wanted.requestAtMs <= nowMs) {
+        const source = wanted.sources.shift()
+        if (source === undefined) {
+          this.#wanted.delete(id)
+        } else {
+          const ids = requests.get(source) ?? []
+          ids.push(id)
+          requests.set(source, ids)
+        }
+
+        wanted.requestAtMs = nowMs + this.#settings.wantMs
+      }
+
+      this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
+    }
+
+    for (const [neighbour, ids] of requests) {
+      this.request(neighbour, ids, nowMs)
+    }
+  }
+
+  #reportOverdue(nowMs: number): void {
+    for (const [key, dueAtMs] of this.#deadlines) {
+      if (dueAtMs > nowMs) {
+        this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
+        break
+      }
+
+      this.#deadlines.delete(key)
+
+      const neighbour = key.slice(key.indexOf(' ') + 1)
+      this.#emit({ kind: 'conduct', neighbour, conduct: 'undelivered' })
+    }
+  }
+}
+
+function deadlineKey(id: string, neighbour: string): string {
+  return `${id} ${neighbour}`
+}
+
+/** A publisher key is requested by its session id, which is shorter than a message id. */
+function isSessionId(id: string): boolean {
+  return id.length < 2 * ID_BYTES
+}

@@ -1,0 +1,141 @@
+// The sockets of a relay object. A slow reader first loses its low-priority messages, and is
+// eventually disconnected.
+
+import type { RefusalCode } from '../../core/wire/frame-registry.ts'
+import type { TopicFrame } from '../frames.ts'
+import type { TopicMessage } from '../message.ts'
+import type { RelayEffect, Subscriber } from './types.ts'
+
+/**
+ * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are
+ * skipped. Above `closed`, the socket is closed with `slow-reader`.
+ */
+const UNREAD_BYTES = { skipping: 512 * 1_024, closed: 1_024 * 1_024 } as const
+
+/** Number of bytes that the object broadcasts between checks of all sockets' send buffers. */
+const CHECK_EVERY_BYTES = 2 ** 15
+/** The approximate size of a frame that holds neither a message nor a publisher key. */
+const SMALL_FRAME_BYTES = 16
+
+export class Subscribers<Socket> {
+  readonly all = new Map<Socket, Subscriber>()
+  readonly #byConnection = new Map<string, Socket>()
+  readonly #byRegion = new Map<string, number>()
+  readonly #slow = new Set<Socket>()
+  readonly #unreadBytes: (socket: Socket) => number
+  readonly #emit: (effect: RelayEffect<Socket>) => void
+  readonly #onRemove: (subscriber: Subscriber) => void
+  #uncheckedBytes = CHECK_EVERY_BYTES
+
+  constructor(
+    unreadBytes: (socket: Socket) => number,
+    emit: (effect: RelayEffect<Socket>) => void,
+    onRemove: (subscriber: Subscriber) => void,
+  ) {
+    this.#onRemove = onRemove
+    this.#unreadBytes = unreadBytes
+    this.#emit = emit
+  }
+
+  inRegion(region: string): number {
+    return this.#byRegion.get(region) ?? 0
+  }
+
+  /** Replaces any older socket with the same connection id. */
+  add(socket: Socket, subscriber: Subscriber): void {
+    const older = this.#byConnection.get(subscriber.connectionId)
+    if (older !== undefined) {
+      this.remove(older, 'superseded')
+    }
+
+    this.all.set(socket, subscriber)
+    this.#byConnection.set(subscriber.connectionId, socket)
+    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
+  }
+
+  remove(socket: Socket, code?: RefusalCode): void {
+    const subscriber = this.all.get(socket)
+    if (subscriber === undefined) {
+      return
+    }
+
+    this.all.delete(socket)
+    this.#slow.delete(socket)
+    this.#byConnection.delete(subscriber.connectionId)
+    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
+    this.#onRemove(subscriber)
+
+    if (code !== undefined) {
+      this.#emit({ kind: 'close', socket, code })
+    }
+  }
+
+  write(socket: Socket, frames: readonly TopicFrame[]): void {
+    this.#checkSendBuffer(socket)
+    if (this.all.has(socket) && frames.length > 0) {
+      this.#emit({ kind: 'write', sockets: [socket], frames })
+    }
+  }
+
+  /**
+   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable
+   * messages. They receive `missed` if a skipped message was reliable.
+   */
+  writeAll(frames: readonly TopicFrame[]): void {
+    // Slow readers are checked on every write, and all others only from time to time.
+    const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
+    for (const socket of isDue ? this.all.keys() : this.#slow) {
+      this.#checkSendBuffer(socket)
+    }
+
+    this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + estimateBytes(frames)
+
+    const sockets = [...this.all.keys()]
+    if (this.#slow.size === 0) {
+      return this.#emit({ kind: 'write', sockets, frames })
+    }
+
+    const fastSockets = sockets.filter((socket) => !this.#slow.has(socket))
+    this.#emit({ kind: 'write', sockets: fastSockets, frames })
+
+    const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
+    const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
+
+    const skipsReliable = frames.some(
+      (frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message),
+    )
+    if (skipsReliable) {
+      needed.push({ kind: 'missed' })
+    }
+
+    if (needed.length > 0) {
+      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
+    }
+  }
+
+  #checkSendBuffer(socket: Socket): void {
+    const bytes = this.#unreadBytes(socket)
+    if (bytes > UNREAD_BYTES.closed) {
+      this.remove(socket, 'slow-reader')
+    } else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) {
+      this.#slow.add(socket)
+    } else {
+      this.#slow.delete(socket)
+    }
+  }
+}
+
+function estimateBytes(frames: readonly TopicFrame[]): number {
+  let bytes = 0
+  for (const frame of frames) {
+    if (frame.kind === 'message') {
+      bytes += frame.message.bytes.length
+    } else if (frame.kind === 'publisherKey') {
+      bytes += frame.publisherKey.bytes.length
+    } else {
+      bytes += SMALL_FRAME_BYTES
+    }
+  }
+
+  return bytes
+}

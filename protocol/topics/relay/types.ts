@@ -1,0 +1,135 @@
+// The inputs and effects of the relay machine, and the calls between relay objects.
+
+import type { Region } from '../../core/edge/regions.ts'
+import type { RefusalCode } from '../../core/wire/frame-registry.ts'
+import type { TopicFrame } from '../frames.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
+import type { LogSnapshot } from './replay-log.ts'
+import type { StoredTree, Tally } from './tree.ts'
+
+/** A subscriber that the Worker has admitted. */
+export interface NewSubscriber {
+  readonly peer: string
+  readonly connectionId: string
+  readonly region: Region | ''
+  /** The pass that the Worker has just issued to this subscriber, or an empty string. */
+  readonly pass: string
+  /**
+   * The redirect that led the subscriber here. It is absent if the Worker started at the root, or
+   * at a node that it had cached.
+   */
+  readonly redirect?: Redirect | undefined
+}
+
+export interface Redirect {
+  readonly node: string
+  /**
+   * The number of subscribers outside that node's subtree. Undefined if the Worker must start again
+   * at the root.
+   */
+  readonly outside?: number
+}
+
+/** The per-subscriber state, which is stored in the socket's attachment. */
+export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' | 'region'> {
+  /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
+  readonly address: string
+  readonly joinedAtMs: number
+  paidUntilMs: number
+  /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
+  publisherKey?: PublisherKey
+  /**
+   * The newest part of the replay log. Each object saves this part on one of its sockets, so that
+   * the log survives hibernation.
+   */
+  log?: LogSnapshot
+  /**
+   * The keys of logged messages whose publishers are not connected to this object. The socket that
+   * holds the log stores as many of these keys as fit.
+   */
+  absentPublisherKeys?: readonly PublisherKey[]
+}
+
+/** A call from one relay object to another. */
+export interface RelayCall extends Tally {
+  readonly from: string
+  readonly messages: readonly TopicMessage[]
+  /**
+   * The publisher keys of these messages. They are always included, because the receiver may have
+   * lost its cache by hibernating.
+   */
+  readonly publisherKeys: readonly PublisherKey[]
+  /**
+   * True if the calling parent has capacity for all subscribers of the called child. The child then
+   * disconnects them, so that they reconnect to the parent.
+   */
+  readonly mustMerge?: boolean
+  /**
+   * The caller's replay log. It is sent to a child that is getting its first subscriber, because
+   * that subscriber may be reconnecting and need a replay.
+   */
+  readonly log?: LogSnapshot | undefined
+  /**
+   * True if earlier messages failed to reach the called object. The objects downstream of it have
+   * then missed those messages too.
+   */
+  readonly hasLost?: boolean
+}
+
+interface Verification<Socket> {
+  readonly socket: Socket
+  readonly publisherKey: PublisherKey
+  readonly message?: TopicMessage | undefined
+}
+
+export type RelayInput<Socket> =
+  | {
+      readonly kind: 'join'
+      readonly socket: Socket
+      readonly subscriber: Subscriber
+      readonly outside?: number | undefined
+    }
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
+  | {
+      readonly kind: 'frame'
+      readonly socket: Socket
+      readonly frame: TopicFrame
+      readonly maySend: boolean
+    }
+  /**
+   * The result of a `verify` effect. The host must hold back that socket's later frames until it
+   * has dispatched this input.
+   */
+  | ({ readonly kind: 'verified' } & Verification<Socket>)
+  | { readonly kind: 'call'; readonly call: RelayCall }
+  /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
+  | {
+      readonly kind: 'reply'
+      readonly from: string
+      readonly call: RelayCall
+      readonly tally: Tally | undefined
+    }
+  | { readonly kind: 'wake' }
+
+export type RelayEffect<Socket> =
+  | {
+      readonly kind: 'write'
+      readonly sockets: readonly Socket[]
+      readonly frames: readonly TopicFrame[]
+    }
+  /**
+   * Verify `message`, or the publisher key if there is no message. Close the socket if the
+   * signature is invalid.
+   */
+  | ({ readonly kind: 'verify' } & Verification<Socket>)
+  /** Assign the subscriber to two of the `count` groups, and send it their names. */
+  | {
+      readonly kind: 'sendGroups'
+      readonly socket: Socket
+      readonly peer: string
+      readonly count: number
+    }
+  | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
+  | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
+  | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
+  | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

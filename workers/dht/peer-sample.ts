@@ -1,0 +1,120 @@
+// Adds a sample of the network's peers to /v1/bootstrap, for clients that are looking for other
+// peers and edges. The sample contains only peers that have published an announcement, drawn from
+// as many regions as possible.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { shuffled } from '../../protocol/core/base/random.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import {
+  BOOTSTRAP_PEERS_AGE_MS,
+  BOOTSTRAP_PEERS_MAX,
+  DHT_CLOSEST_MAX,
+} from '../../protocol/dht/limits.ts'
+import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import { readRecord } from '../../protocol/dht/records/record.ts'
+import type { ShardAnswer } from '../../protocol/dht/types.ts'
+import { accessMode } from '../core/access/authorization.ts'
+import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
+import * as s from '../core/schema.ts'
+import { queryShards } from './shard-client.ts'
+
+/**
+ * Maximum number of networks whose peer samples are cached. A sample holds up to twenty
+ * announcements.
+ */
+const BOOTSTRAP_PEERS_NETWORKS = 256
+
+const Peer = s.object({ id: s.peerId, region: s.text(), record: s.base64url })
+type SampledPeer = s.TypeOf<typeof Peer>
+
+interface CachedSample {
+  readonly atMs: number
+  readonly peers: readonly SampledPeer[]
+}
+
+/**
+ * Cached samples by network, so that the load on the shards does not grow with the number of
+ * clients.
+ */
+const samples = new BoundedMap<string, CachedSample>(BOOTSTRAP_PEERS_NETWORKS)
+
+export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
+  query: { peers: s.described('Set to 1 to include a sample of announced peers', s.only('1')) },
+  fields: {
+    peers: s.optional(
+      s.described(
+        'A sample of announced peers. Present only with `peers=1` on an open edge',
+        s.list(Peer),
+      ),
+    ),
+  },
+  async answer(c) {
+    const includesPeers = c.req.query('peers') === '1' && accessMode(c) === 'open'
+    return includesPeers ? { peers: await samplePeers(c) } : {}
+  },
+}
+
+async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
+  const network = c.get('network')
+  const nowMs = Date.now()
+
+  let sample = samples.get(network)
+  if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_AGE_MS) {
+    // Let concurrent requests use the old sample while this one refreshes it.
+    if (sample !== undefined) {
+      samples.set(network, { ...sample, atMs: nowMs })
+    }
+
+    const target = crypto.getRandomValues(new Uint8Array(32))
+    const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
+    sample = { atMs: nowMs, peers: toSampledPeers(answer) }
+    samples.set(network, sample)
+  }
+
+  return pickAcrossRegions(sample.peers, BOOTSTRAP_PEERS_MAX)
+}
+
+function toSampledPeers(answer: ShardAnswer | undefined): readonly SampledPeer[] {
+  if (answer?.kind !== 'closest') {
+    return []
+  }
+
+  return answer.records.flatMap(({ key, bytes, region }) => {
+    const record = readRecord(bytes)
+    if (record === undefined || !('value' in record)) {
+      return []
+    }
+
+    const announcement = tryDecodeAnnouncement(record.value)
+    if (announcement === undefined) {
+      return []
+    }
+
+    return {
+      id: peerIdText(key),
+      region: region ?? announcement.region,
+      record: toBase64url(bytes),
+    }
+  })
+}
+
+/** Picks up to `max` peers round-robin across regions, choosing at random within each region. */
+export function pickAcrossRegions(
+  peers: readonly SampledPeer[],
+  max: number,
+  random: () => number = Math.random,
+): SampledPeer[] {
+  const turnsByRegion = new Map<string, number>()
+  const takeTurn = ({ region }: SampledPeer) => {
+    const turn = turnsByRegion.get(region) ?? 0
+    turnsByRegion.set(region, turn + 1)
+    return turn
+  }
+
+  const turns = shuffled(peers, random).map((peer) => ({ peer, turn: takeTurn(peer) }))
+  return turns
+    .sort((one, other) => one.turn - other.turn)
+    .slice(0, max)
+    .map(({ peer }) => peer)
+}

@@ -1,0 +1,81 @@
+// Caches DHT values in the data centre. Values are immutable, so they can be kept in Cloudflare's
+// Cache API, which is closer than any shard. Signed records are never put there, because they can
+// be replaced.
+
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { CacheableRecord } from '../../protocol/dht/record-cache.ts'
+import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
+import type { Key } from '../../protocol/dht/types.ts'
+
+/**
+ * After an error, the data centre's cache is bypassed for this long. Some deployments have no
+ * cache, and trying it on every request would waste time.
+ */
+const DHT_CACHE_ABSENT_MS = 60_000
+
+const EXPIRES_AT = 'X-Expires-At'
+/**
+ * If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is
+ * bypassed until this time.
+ */
+let bypassUntilMs = 0
+
+/**
+ * Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses.
+ */
+export function valueCacheUrl(network: string, key: Key): string {
+  return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
+}
+
+export async function readCachedValue(
+  network: string,
+  key: Key,
+  nowMs: number,
+): Promise<CacheableRecord | undefined> {
+  if (nowMs < bypassUntilMs) {
+    return undefined
+  }
+
+  try {
+    const response = await caches.default.match(valueCacheUrl(network, key))
+    if (response === undefined) {
+      return undefined
+    }
+
+    const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
+    const bytes = new Uint8Array(await response.arrayBuffer())
+    const isUsable =
+      expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+
+    return isUsable ? { kind: 'record', expiresAtMs, bytes } : undefined
+  } catch {
+    bypassUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+    return undefined
+  }
+}
+
+/**
+ * Stores a value in the cache. Returns undefined without doing anything for signed records and for
+ * values that are about to expire.
+ */
+export function cacheValue(
+  network: string,
+  key: Key,
+  record: CacheableRecord,
+  nowMs: number,
+): Promise<void> | undefined {
+  const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
+  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < bypassUntilMs) {
+    return undefined
+  }
+
+  const headers = {
+    'Cache-Control': `public, max-age=${secondsLeft}`,
+    [EXPIRES_AT]: `${record.expiresAtMs}`,
+  }
+  const response = new Response(record.bytes.slice(), { headers })
+
+  return caches.default.put(valueCacheUrl(network, key), response).catch(() => {
+    bypassUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+  })
+}
