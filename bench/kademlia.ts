@@ -12,7 +12,7 @@ import { compareDistance, sharedBits } from '../protocol/dht/key-space.ts'
 import type { Baseline } from '../test/dht/mesh/simulation/experiment.ts'
 import type { Malice } from '../test/dht/mesh/simulation/nodes.ts'
 import { runScenario, SCENARIOS } from '../test/dht/mesh/simulation/report.ts'
-import type { Life, Lives } from '../test/dht/mesh/simulation/sessions.ts'
+import type { PeerSession, PeerSessions } from '../test/dht/mesh/simulation/sessions.ts'
 import type { Latency } from '../test/sim/latency.ts'
 import { fnv1a, Random } from '../test/sim/random.ts'
 import type { World } from '../test/sim/simulator.ts'
@@ -39,19 +39,19 @@ interface Candidate {
 
 class Textbook implements Baseline {
   readonly #world: World
-  readonly #lives: Lives
+  readonly #sessions: PeerSessions
   readonly #latency: Latency
   readonly #malice: Malice
 
-  constructor(world: World, lives: Lives, latency: Latency, malice: Malice) {
+  constructor(world: World, sessions: PeerSessions, latency: Latency, malice: Malice) {
     this.#world = world
-    this.#lives = lives
+    this.#sessions = sessions
     this.#latency = latency
     this.#malice = malice
   }
 
   holdersOf(key: Uint8Array): readonly number[] {
-    return this.#lives.nearest(key, K)
+    return this.#sessions.nearest(key, K)
   }
 
   finds(
@@ -88,7 +88,7 @@ class Textbook implements Baseline {
       }
 
       candidates.sort((a, b) =>
-        compareDistance(this.#lives.node(a.peer), this.#lives.node(b.peer), key),
+        compareDistance(this.#sessions.node(a.peer), this.#sessions.node(b.peer), key),
       )
     }
 
@@ -142,10 +142,10 @@ class Textbook implements Baseline {
     holders: ReadonlySet<number>,
     answered: (answer: readonly number[] | 'value' | undefined) => void,
   ): void {
-    const { malicious } = this.#lives.all[peer] as Life
+    const { malicious } = this.#sessions.all[peer] as PeerSession
     const roundTripMs = 2 * this.#latency(`${origin}`, `${peer}`) + HANDLING_MS
     this.#world.after(roundTripMs / 2, () => {
-      if (!this.#lives.isThere(peer) || (malicious && this.#malice === 'drops')) {
+      if (!this.#sessions.isThere(peer) || (malicious && this.#malice === 'drops')) {
         this.#world.after(TIMEOUT_MS - roundTripMs / 2, () => answered(undefined))
         return
       }
@@ -165,20 +165,20 @@ class Textbook implements Baseline {
    * malicious nodes.
    */
   #conspirators(key: Uint8Array): number[] {
-    return this.#lives.nearest(
+    return this.#sessions.nearest(
       key,
       K,
-      (peer) => this.#lives.isThere(peer) && (this.#lives.all[peer] as Life).malicious,
+      (peer) => this.#sessions.isThere(peer) && (this.#sessions.all[peer] as PeerSession).malicious,
     )
   }
 
   /** Returns the twenty nodes in the peer's routing table that are nearest to the key. */
   #knownTo(peer: number, key: Uint8Array): number[] {
-    const node = this.#lives.node(peer)
+    const node = this.#sessions.node(peer)
     const phaseMs = fnv1a(`phase ${peer}`) % REFRESH_MS
     const refreshed =
       Math.floor((this.#world.passedMs + phaseMs) / REFRESH_MS) * REFRESH_MS - phaseMs
-    const atMs = Math.max(0, refreshed, (this.#lives.all[peer] as Life).fromMs)
+    const atMs = Math.max(0, refreshed, (this.#sessions.all[peer] as PeerSession).fromMs)
     const bucket = sharedBits(node, key)
     const known = this.#bucket(peer, node, bucket, atMs)
 
@@ -199,12 +199,12 @@ class Textbook implements Baseline {
     const flipped = node.slice()
     flipped[bucket >>> 3] = (flipped[bucket >>> 3] as number) ^ (0x80 >>> (bucket & 7))
 
-    const [from, to] = this.#lives.range(flipped, bucket + 1)
+    const [from, to] = this.#sessions.range(flipped, bucket + 1)
     const there: number[] = []
 
     if (to - from <= 2 * SAMPLED) {
       for (let other = from; other < to; other++) {
-        if (this.#lives.wasThere(other, atMs)) {
+        if (this.#sessions.wasThere(other, atMs)) {
           there.push(other)
         }
       }
@@ -212,13 +212,13 @@ class Textbook implements Baseline {
       const random = new Random(`${peer} ${bucket} ${atMs}`)
       for (let i = 0; i < 4 * SAMPLED && there.length < SAMPLED; i++) {
         const other = from + random.below(to - from)
-        if (this.#lives.wasThere(other, atMs) && !there.includes(other)) {
+        if (this.#sessions.wasThere(other, atMs) && !there.includes(other)) {
           there.push(other)
         }
       }
     }
 
-    const sinceMs = (other: number) => (this.#lives.all[other] as Life).fromMs
+    const sinceMs = (other: number) => (this.#sessions.all[other] as PeerSession).fromMs
     return there
       .filter((other) => other !== peer)
       .sort((a, b) => sinceMs(a) - sinceMs(b))

@@ -2,11 +2,11 @@
 // verified, but valid blocks can still describe an enormous tree, so the depth, the total size and
 // the number of blocks are all limited.
 
-import { WaypostError } startOffset '../../protocol/core/base/errors.ts'
-import { MIB } startOffset '../../protocol/core/base/units.ts'
-import { blockText } startOffset '../../protocol/dht/block-exchange/frames.ts'
-import { type ContentAddress, RAW, unreadableBlock } startOffset './cids.ts'
-import type { Block, ReadNode } startOffset './unixfs.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
+import { type ContentAddress, RAW, unreadableBlock } from './cids.ts'
+import type { Block, ReadNode } from './unixfs.ts'
 
 /**
  * Maximum size of a download, which has to fit in a single array. Larger content fails with

@@ -1,3 +1,5 @@
+// Holds the messages of one topic handle until the application has added a listener for them.
+
 import type { OpenHandle } from '../core/index.ts'
 import type { TopicEvents, TopicMessageInfo } from './api.ts'
 

@@ -1,3 +1,6 @@
+// Reports a topic to the metrics service. Only the root object reports, and only while it is awake
+// to handle another event.
+
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'
 import type { Relay } from '../../protocol/topics/relay/machine.ts'

@@ -1,3 +1,9 @@
+// Holds the newest announcement of each peer that peer exchange has found. The peer that supplied
+// an entry is called its "referrer".
+//
+// An entry counts against the quota of the referrer that supplied it first, so a referrer that
+// supplies a thousand peers displaces only its own entries.
+
 import type { Random } from '../core/base/machine-interface.ts'
 import { pickOne, shuffled } from '../core/base/random.ts'
 import { compareVersions, type Version } from '../dht/records/precedence.ts'

@@ -18,7 +18,7 @@ const FULL: Announcement = {
   region: 'weur',
   node: { era: 2_976, proofOfWork: Uint8Array.of(0, 1, 2, 255) },
 }
-const said = (fields: object) => tryDecodeAnnouncement(utf8(JSON.stringify(fields)))
+const decodeFields = (fields: object) => tryDecodeAnnouncement(utf8(JSON.stringify(fields)))
 const PLAIN = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 
 describe('announcement', () => {
@@ -60,11 +60,15 @@ describe('announcement', () => {
   })
 
   it('accepts unknown fields and extra whitespace', () => {
-    expect(said({ later: { a: [1] }, ...PLAIN, node: undefined, __proto__: null })).toEqual(PLAIN)
+    expect(decodeFields({ later: { a: [1] }, ...PLAIN, node: undefined, __proto__: null })).toEqual(
+      PLAIN,
+    )
     expect(
       tryDecodeAnnouncement(utf8(` ${JSON.stringify({ ...PLAIN, more: 1 }, undefined, 2)}\n`)),
     ).toEqual(PLAIN)
-    expect(said({ ...PLAIN, node: { era: 1, proofOfWork: 'AAAAAA', more: 1 } })?.node).toEqual({
+    expect(
+      decodeFields({ ...PLAIN, node: { era: 1, proofOfWork: 'AAAAAA', more: 1 } })?.node,
+    ).toEqual({
       era: 1,
       proofOfWork: new Uint8Array(4),
     })
@@ -83,7 +87,7 @@ describe('announcement', () => {
     ['four edges', { edges: ['a', 'b', 'c', 'd'] }],
     ['the highest possible era', { node: { era: 2 ** 32 - 1, proofOfWork: 'AAAAAA' } }],
   ])('may have %s', (_, fields) => {
-    expect(said({ ...PLAIN, ...fields })).toBeDefined()
+    expect(decodeFields({ ...PLAIN, ...fields })).toBeDefined()
   })
 
   it.each<readonly [string, object]>([
@@ -121,12 +125,12 @@ describe('announcement', () => {
     ['a proof of work of 5 bytes', { node: { era: 1, proofOfWork: 'AAAAAAA' } }],
     ['a proof of work in non-canonical base64url', { node: { era: 1, proofOfWork: 'AAAAAB' } }],
   ])('may not have %s', (_, fields) => {
-    expect(said({ ...PLAIN, ...fields })).toBeUndefined()
+    expect(decodeFields({ ...PLAIN, ...fields })).toBeUndefined()
   })
 
   it('is limited to 2 KiB', () => {
     const bytes = utf8(JSON.stringify({ ...PLAIN, more: '' }))
-    const padded = (length: number) => said({ ...PLAIN, more: long(length - bytes.length) })
+    const padded = (length: number) => decodeFields({ ...PLAIN, more: long(length - bytes.length) })
     expect(padded(2_048)).toEqual(PLAIN)
     expect(padded(2_049)).toBeUndefined()
     const rooms = Array.from({ length: 16 }, (_, i) => `${i}${long(126)}`)

@@ -25,7 +25,9 @@ afterEach(() => {
 })
 
 /** Routes all further responses from the edge's DHT through the function `lie`. */
-function edgeLies(lie: (path: string, real: () => Promise<Response>) => Promise<Response>): void {
+function interceptEdge(
+  lie: (path: string, real: () => Promise<Response>) => Promise<Response>,
+): void {
   globalThis.fetch = (input, init) => {
     const url = new URL(String(input instanceof Request ? input.url : input))
     const real = () => realFetch(input, init)
@@ -46,14 +48,14 @@ const altered =
 
 const flipped = (at: number) => (bytes: Uint8Array) =>
   bytes.map((byte, i) => (i === at ? byte ^ 1 : byte))
-const connects = () => openPeer(edge.url)
+const connectPeer = () => openPeer(edge.url)
 const drops = ({ waypost }: DhtPeer) => reportOf(waypost).drops
 
 describe('a malicious edge', () => {
   it('cannot change a value', async () => {
-    const [alice, bob] = [await connects(), await connects()]
+    const [alice, bob] = [await connectPeer(), await connectPeer()]
     const cid = await alice.dht.put(noise(100))
-    edgeLies(altered(flipped(50)))
+    interceptEdge(altered(flipped(50)))
     expect(await codeOf(bob.dht.get(cid))).toBe('unverified')
     expect(drops(bob)).toEqual({ 'wrong-key': 1 })
   })
@@ -64,15 +66,15 @@ describe('a malicious edge', () => {
     ['its owner', (bytes) => flipped(bytes.length - 4_000)(bytes), 'wrong-key'],
     ['its layout', (bytes) => bytes.subarray(0, 5_000), 'malformed'],
   ])('cannot tamper with a name record by changing %s', async (_, change, why) => {
-    const [alice, bob] = [await connects(), await connects()]
+    const [alice, bob] = [await connectPeer(), await connectPeer()]
     await alice.dht.publish('name', 'what I say of myself, and nothing else')
-    edgeLies(altered(change))
+    interceptEdge(altered(change))
     expect(await codeOf(bob.dht.resolve(alice.id, 'name'))).toBe('unverified')
     expect(drops(bob)).toEqual({ [why]: 1 })
   })
 
   it("cannot substitute another peer's name record, or the record of another name of the same peer", async () => {
-    const [alice, mallory, bob] = [await connects(), await connects(), await connects()]
+    const [alice, mallory, bob] = [await connectPeer(), await connectPeer(), await connectPeer()]
     await mallory.dht.publish('name', 'mine')
     await alice.dht.publish('other', 'mine too')
 
@@ -81,7 +83,7 @@ describe('a malicious edge', () => {
       [alice.id, 'other'],
     ] as const) {
       let record = new Uint8Array()
-      edgeLies(async (_, real) => {
+      interceptEdge(async (_, real) => {
         const response = await real()
         record = new Uint8Array(await response.clone().arrayBuffer())
         return response
@@ -92,7 +94,7 @@ describe('a malicious edge', () => {
         'Content-Type': 'application/vnd.waypost.record',
         'X-Expires-At': `${Date.now() + 60_000}`,
       }
-      edgeLies(async () => new Response(record, { headers }))
+      interceptEdge(async () => new Response(record, { headers }))
       expect(await codeOf(bob.dht.resolve(alice.id, 'name'))).toBe('unverified')
       globalThis.fetch = realFetch
     }
@@ -101,10 +103,10 @@ describe('a malicious edge', () => {
   })
 
   it('cannot roll a name back to an older value than the client has seen', async () => {
-    const [alice, bob] = [await connects(), await connects()]
+    const [alice, bob] = [await connectPeer(), await connectPeer()]
     await alice.dht.publish('name', 'before')
     let old: Response | undefined
-    edgeLies(async (_, real) => {
+    interceptEdge(async (_, real) => {
       old ??= (await real()).clone()
       return old.clone()
     })
@@ -116,18 +118,18 @@ describe('a malicious edge', () => {
     await expect
       .poll(async () => (await bob.dht.resolve(alice.id, 'name')).value, { timeout: 20_000 })
       .toBe('after')
-    edgeLies(async () => (old as Response).clone())
+    interceptEdge(async () => (old as Response).clone())
     expect((await bob.dht.resolve(alice.id, 'name')).value).toBe('after')
     expect(drops(bob).stale).toBeGreaterThan(0)
   })
 
   it('cannot invent providers, and the genuine providers in the same response are still used', async () => {
-    const [alice, carol, bob] = [await connects(), await connects(), await connects()]
+    const [alice, carol, bob] = [await connectPeer(), await connectPeer(), await connectPeer()]
     const cid = 'bafkreifzjut3te7nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e'
     const { expiresAt } = await alice.dht.provide(cid)
     await carol.dht.provide(cid)
     const lies = (change: (body: { heads: string[]; providers: { peer: string }[] }) => void) =>
-      edgeLies(async (_, real) => {
+      interceptEdge(async (_, real) => {
         const response = await real()
         const body = await response.json()
         change(body)
@@ -161,14 +163,14 @@ describe('a malicious edge', () => {
   })
 
   it('cannot return the providers of other content', async () => {
-    const [alice, bob] = [await connects(), await connects()]
+    const [alice, bob] = [await connectPeer(), await connectPeer()]
     const [one, other] = [
       'bafkreicysg23kiwv34eg2d7qweipxwosdo2py4ldv42nbauguluen5v6am',
       'bafkreiagnlv6fmfjo2zlqz4mqjdfgkbzv2osxbiiijmc3oeyp6eivp3sxq',
     ]
     await alice.dht.provide([one])
     const answer = await realFetch(`${edge.url}/v1/dht/providers/${one}`)
-    edgeLies(async () => answer.clone())
+    interceptEdge(async () => answer.clone())
     expect(await bob.dht.providers(one)).toHaveLength(1)
     expect(await codeOf(bob.dht.providers(other))).toBe('unverified')
     expect(drops(bob)).toEqual({ 'wrong-key': 1 })
@@ -192,8 +194,8 @@ describe('a malicious edge', () => {
       'not-allowed',
     ],
   ])('causes an error with a code if it %s', async (_, answer, code) => {
-    const bob = await connects()
-    edgeLies(answer)
+    const bob = await connectPeer()
+    interceptEdge(answer)
     const error = await bob.dht.resolve(bob.id, 'name').catch((problem: unknown) => problem)
     expect(error).toMatchObject({ code })
 
@@ -203,10 +205,10 @@ describe('a malicious edge', () => {
   })
 
   it('is retried after the delay that it specifies in a `busy` response', async () => {
-    const [alice, bob] = [await connects(), await connects()]
+    const [alice, bob] = [await connectPeer(), await connectPeer()]
     await alice.dht.publish('name', 'patience')
     let asked = 0
-    edgeLies(async (_, real) => {
+    interceptEdge(async (_, real) => {
       if (++asked > 2) {
         return real()
       }
@@ -248,7 +250,7 @@ describe('a malicious provider', () => {
 
   it('causes an error rather than bad data if it is the only provider', async () => {
     const room = newRoom()
-    const bob = await connects()
+    const bob = await connectPeer()
     await bob.waypost.join(room)
     const cid = 'bafkreibm6jg3ux5qumhcn2b3flc3tyu6dmlb4xa7u5bf44yegnrjhc4yeq'
     await liar(edge.url, room, cid, () => wrongBlock())
@@ -273,7 +275,7 @@ describe('a malicious provider', () => {
 
   it('is replaced by another provider if it leaves during the transfer', async () => {
     const { room, alice, bob, cid } = await provided()
-    const carol = await connects()
+    const carol = await connectPeer()
     await carol.waypost.join(room)
     await carol.dht.get(cid, { provide: true })
     let left: Promise<void> | undefined

@@ -6,7 +6,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_AGE_MS } from '../../protocol/dht/limits.ts'
 import { pickAcrossRegions } from '../../workers/dht/peer-sample.ts'
 import { fetchEdge } from '../support/edge/request.ts'
-import { announces, newPeer, putRecord } from './http.edge.ts'
+import { newPeer, putRecord, signAnnouncement } from './http.edge.ts'
 
 const bootstrap = async (query = '') => (await fetchEdge(`/v1/bootstrap${query}`)).body
 
@@ -14,7 +14,7 @@ describe('bootstrap', () => {
   it('returns announced peers only if the request has the `peers` parameter', async () => {
     expect('peers' in (await bootstrap())).toBe(false)
     const peer = await newPeer()
-    const { key, bytes } = await announces(peer)
+    const { key, bytes } = await signAnnouncement(peer)
     expect((await putRecord(peer, key, bytes)).status).toBeLessThan(300)
     const { peers } = (await bootstrap('?peers=1')) as unknown as {
       peers: { id: string; region: string }[]

@@ -77,16 +77,16 @@ describe('buildTree()', () => {
 
   it('stops when the signal is aborted', async () => {
     const stop = new AbortController()
-    const told: number[] = []
+    const progressEvents: number[] = []
     const cutting = buildTree(
       hash,
       noise(4 * K),
-      (done) => told.push(done) === 2 && stop.abort('enough'),
+      (done) => progressEvents.push(done) === 2 && stop.abort('enough'),
       stop.signal,
     )
 
     await expect(cutting).rejects.toBe('enough')
-    expect(told).toEqual([K, 2 * K])
+    expect(progressEvents).toEqual([K, 2 * K])
   })
 })
 
@@ -211,16 +211,16 @@ describe('readDag()', () => {
     const { root, blocks } = await ours(bytes)
     const shelf = new Shelf().put(blocks)
     const stop = new AbortController()
-    const told: (readonly [number, number])[] = []
+    const progressEvents: (readonly [number, number])[] = []
     const reading = shelf.read(root, stop.signal, (done, total) => {
-      told.push([done, total])
-      if (told.length === 10) {
+      progressEvents.push([done, total])
+      if (progressEvents.length === 10) {
         stop.abort('enough')
       }
     })
 
     await expect(reading).rejects.toBe('enough')
-    expect(told.slice(0, 2)).toEqual([
+    expect(progressEvents.slice(0, 2)).toEqual([
       [K, 100 * K],
       [2 * K, 100 * K],
     ])

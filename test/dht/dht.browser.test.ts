@@ -6,7 +6,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { PageClient } from '../support/page-client.ts'
 import { liar, wrongBlock } from './hostile-provider.ts'
-import { FILE_BYTES, gets, hasGot, puts } from './provided-file.ts'
+import { FILE_BYTES, getFile, putFile, waitForProgress } from './provided-file.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -47,9 +47,9 @@ describe('DHT between two browsers', () => {
   it('transfers and verifies 8 MB over a direct link', async () => {
     const [alice, bob] = [await joins('file'), await joins('file')]
     await Promise.all([alice.reaches(bob, 'direct'), bob.reaches(alice, 'direct')])
-    const { cid, digest } = await puts(alice)
+    const { cid, digest } = await putFile(alice)
     expect(CID.parse(cid).code).toBe(0x70)
-    expect(await gets(bob, cid)).toBe(digest)
+    expect(await getFile(bob, cid)).toBe(digest)
     const events = await bob.events()
     expect(events.at(-1)).toBe(`${FILE_BYTES} of ${FILE_BYTES}`)
 
@@ -62,11 +62,11 @@ describe('DHT between two browsers', () => {
 
   it("transfers 8 MB from a peer in another room, without the peers appearing in each other's rooms", async () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
-    const { cid, digest } = await puts(alice)
+    const { cid, digest } = await putFile(alice)
     await alice.page.evaluate(async () =>
       (await sdk.openDht(tab.waypost)).announce({ rooms: ['library'] }),
     )
-    expect(await gets(bob, cid)).toBe(digest)
+    expect(await getFile(bob, cid)).toBe(digest)
     const { rooms } = await bob.report()
     expect(rooms.map(({ name }) => name)).toEqual(['lobby'])
     expect(await bob.page.evaluate(() => tab.room.peers.length)).toBe(0)
@@ -75,9 +75,9 @@ describe('DHT between two browsers', () => {
 
   it('closes its streams when get() is aborted', async () => {
     const [alice, bob] = [await joins('stop'), await joins('stop')]
-    const { cid } = await puts(alice)
-    const got = gets(bob, cid)
-    await hasGot(bob, 0.1)
+    const { cid } = await putFile(alice)
+    const got = getFile(bob, cid)
+    await waitForProgress(bob, 0.1)
     await bob.page.evaluate(() => stopping.abort())
     expect(await got).toBe('aborted')
     await expect.poll(() => streamsOf(alice), { timeout: 20_000 }).toEqual([0])
@@ -88,11 +88,11 @@ describe('DHT between two browsers', () => {
 describe('DHT with several providers', () => {
   it('downloads from the honest provider when another sends corrupt blocks, and counts a drop', async () => {
     const [alice, bob] = [await joins('liar'), await joins('liar')]
-    const { cid, digest } = await puts(alice, 5_000_000)
+    const { cid, digest } = await putFile(alice, 5_000_000)
     const mallory = await liar(edge.url, 'liar', cid, () => wrongBlock(100_000))
     await alice.sees(bob, mallory)
     await bob.sees(alice, mallory)
-    expect(await gets(bob, cid)).toBe(digest)
+    expect(await getFile(bob, cid)).toBe(digest)
     expect(mallory.asked()).toBeGreaterThan(0)
     expect((await bob.report()).drops['wrong-key']).toBeGreaterThan(0)
     await mallory.waypost.close()
@@ -105,10 +105,10 @@ describe('DHT with several providers', () => {
       await joins('closed'),
     ]
 
-    const { cid, digest } = await puts(alice)
-    expect(await gets(carol, cid, true)).toBe(digest)
-    const got = gets(bob, cid)
-    await hasGot(bob, 0.2)
+    const { cid, digest } = await putFile(alice)
+    expect(await getFile(carol, cid, true)).toBe(digest)
+    const got = getFile(bob, cid)
+    await waitForProgress(bob, 0.2)
     await alice.page.close()
     expect(await got).toBe(digest)
     const links = (await bob.report()).links.map(({ peer }) => peer)

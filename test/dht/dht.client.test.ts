@@ -39,10 +39,10 @@ const HOUR = 60 * MINUTE
 const NOBODYS = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
 const loosely = (value: unknown) => value as never
 
-const connects = () => openPeer(edge.url)
+const connectPeer = () => openPeer(edge.url)
 
 it('lists a peer under the name that it registered, with the TTL that it requested', async () => {
-  const [ada, bob] = [await connects(), await connects()]
+  const [ada, bob] = [await connectPeer(), await connectPeer()]
   const { expiresAt } = await ada.dht.register('game-hosts', { ttlMs: MINUTE })
   expect(expiresAt).toBeLessThanOrEqual(Date.now() + MINUTE)
   expect(await bob.dht.discover('game-hosts')).toMatchObject([{ peer: ada.id }])
@@ -73,16 +73,19 @@ function watchHttp() {
 
 describe('DHT', () => {
   it('lets one peer get() the bytes that another peer has put()', async () => {
-    const alice = await connects()
+    const alice = await connectPeer()
     const bytes = noise(40_000, 9)
     const cid = await alice.dht.put(bytes)
     expect(CID.parse(cid).code).toBe(0x55)
-    const bob = await connects()
-    const told: unknown[] = []
+    const bob = await connectPeer()
+    const progressEvents: unknown[] = []
     expect(
-      same(await bob.dht.get(cid, { onProgress: (_, progress) => told.push(progress) }), bytes),
+      same(
+        await bob.dht.get(cid, { onProgress: (_, progress) => progressEvents.push(progress) }),
+        bytes,
+      ),
     ).toBe(true)
-    expect(told).toEqual([{ bytes: 40_000, total: 40_000 }])
+    expect(progressEvents).toEqual([{ bytes: 40_000, total: 40_000 }])
     expect(same(await alice.dht.get(CID.parse(cid)), bytes)).toBe(true)
   })
 
@@ -104,7 +107,7 @@ describe('DHT', () => {
   })
 
   it('finds other peers by capability, until they withdraw it', async () => {
-    const [alice, bob, carol] = [await connects(), await connects(), await connects()]
+    const [alice, bob, carol] = [await connectPeer(), await connectPeer(), await connectPeer()]
     const find = async (capability: string) =>
       (await carol.dht.peers({ capability })).map(({ peer }) => peer).sort()
     await alice.dht.announce({ capabilities: ['gpu', 'cache/1'], rooms: ['farm'] })
@@ -124,7 +127,7 @@ describe('DHT', () => {
   })
 
   it('skips a peer that is listed under a capability but has no announcement', async () => {
-    const [alice, mallory, carol] = [await connects(), await connects(), await connects()]
+    const [alice, mallory, carol] = [await connectPeer(), await connectPeer(), await connectPeer()]
     await alice.dht.announce({ capabilities: ['archive'] })
     const listing = createCid(
       RAW,
@@ -136,7 +139,7 @@ describe('DHT', () => {
   })
 
   it('rejects lookups of unknown keys with `not-found`, and lists no providers for them', async () => {
-    const alice = await connects()
+    const alice = await connectPeer()
     const cid = NOBODYS
     expect(await codeOf(alice.dht.get(cid))).toBe('not-found')
     expect(await codeOf(alice.dht.resolve(alice.id, 'nothing'))).toBe('not-found')
@@ -145,8 +148,8 @@ describe('DHT', () => {
   })
 
   it('resolves a name to the text or bytes that its owner last published', async () => {
-    const alice = await connects()
-    const bob = await connects()
+    const alice = await connectPeer()
+    const bob = await connectPeer()
     const startMs = Date.now()
     const first = await alice.dht.publish('profile', 'hello', { ttlMs: HOUR })
     expect(first.sequence).toBe(1n)
@@ -163,7 +166,7 @@ describe('DHT', () => {
   })
 
   it("returns a peer's announcement, and does not rewrite an unchanged announcement", async () => {
-    const alice = await connects()
+    const alice = await connectPeer()
     const about = {
       addresses: ['https://example.com/alice'],
       capabilities: ['chat/1'],
@@ -173,7 +176,7 @@ describe('DHT', () => {
     }
 
     const announced = await alice.dht.announce(about)
-    const bob = await connects()
+    const bob = await connectPeer()
     expect(await bob.dht.findPeer(alice.id)).toEqual({ ...about, ...announced })
     expect(await alice.dht.announce(about)).toEqual(announced)
     expect((await alice.dht.announce({ ...about, rooms: [] })).sequence).toBe(
@@ -182,7 +185,7 @@ describe('DHT', () => {
   })
 
   it('lists a peer as the provider of every CID that it provided in one call', async () => {
-    const alice = await connects()
+    const alice = await connectPeer()
     const cids = await Promise.all(
       Array.from({ length: 5 }, async (_, i) => {
         const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', noise(10, i + 900)))
@@ -191,7 +194,7 @@ describe('DHT', () => {
     )
 
     const { expiresAt } = await alice.dht.provide([...cids, `${cids[0]}`], { ttlMs: HOUR })
-    const bob = await connects()
+    const bob = await connectPeer()
 
     for (const cid of cids) {
       expect(await bob.dht.providers(cid)).toEqual([{ peer: alice.id, region: '', expiresAt }])
@@ -239,9 +242,11 @@ describe('DHT with a persistent identity', () => {
   })
 
   it('rejects a version of a name that is older than one it saw before a restart', async () => {
-    const [alice, before] = [await connects(), await connectsAs('erin')]
+    const [alice, before] = [await connectPeer(), await connectsAs('erin')]
     await alice.dht.publish('name', 'before')
-    expect((await connects().then(({ dht }) => dht.resolve(alice.id, 'name'))).value).toBe('before')
+    expect((await connectPeer().then(({ dht }) => dht.resolve(alice.id, 'name'))).value).toBe(
+      'before',
+    )
     const url = `${edge.url}/v1/dht/records/${await nameOf(alice, 'name')}`
     const old = await fetch(url)
     expect(old.status).toBe(200)
@@ -270,11 +275,11 @@ describe('DHT with a persistent identity', () => {
     await before.waypost.close()
     const again = await connectsAs('dora')
     expect(same(await again.dht.get(cid), bytes)).toBe(true)
-    const bob = await connects()
+    const bob = await connectPeer()
     await Promise.all([again.waypost.join(room), bob.waypost.join(room)])
     expect(same(await bob.dht.get(cid), bytes)).toBe(true)
     await again.dht.forget(cid)
-    const carol = await connects()
+    const carol = await connectPeer()
     await carol.waypost.join(room)
     expect(await codeOf(carol.dht.get(cid))).toBe('not-found')
   })
@@ -284,9 +289,11 @@ describe('DHT content of several blocks', () => {
   it('is fetched from its providers, and a reader can become a provider', async () => {
     const bytes = noise(1_500_000, 7)
     const [alice, bob, carol] = (await openPeers(edge.url, 3)) as [DhtPeer, DhtPeer, DhtPeer]
-    const told: unknown[] = []
-    const cid = await alice.dht.put(bytes, { onProgress: (_, progress) => told.push(progress) })
-    expect(told.at(-1)).toEqual({ bytes: bytes.length, total: bytes.length })
+    const progressEvents: unknown[] = []
+    const cid = await alice.dht.put(bytes, {
+      onProgress: (_, progress) => progressEvents.push(progress),
+    })
+    expect(progressEvents.at(-1)).toEqual({ bytes: bytes.length, total: bytes.length })
     expect(CID.parse(cid).code).toBe(0x70)
     expect(same(await bob.dht.get(cid, { provide: true }), bytes)).toBe(true)
     expect((await carol.dht.providers(cid)).map(({ peer }) => peer).sort()).toEqual(
@@ -316,7 +323,7 @@ describe('DHT content of several blocks', () => {
   })
 
   it('fails with `peer-unreachable` if its provider shares no room with the reader', async () => {
-    const [alice, bob] = await Promise.all([connects(), connects()])
+    const [alice, bob] = await Promise.all([connectPeer(), connectPeer()])
     const cid = await alice.dht.put(noise(300_000, 11))
     expect(await codeOf(bob.dht.get(cid))).toBe('peer-unreachable')
   })
@@ -416,13 +423,13 @@ describe('DHT argument errors', () => {
       /get: onProgress/,
     ],
   ])('are thrown for an invalid argument (%s)', async (_, act, kind, message) => {
-    const error = await act(await connects()).catch((problem: unknown) => problem)
+    const error = await act(await connectPeer()).catch((problem: unknown) => problem)
     expect(error).toBeInstanceOf(kind)
     expect((error as Error).message).toMatch(message)
   })
 
   it('use specific error codes for oversized values, aborted signals and closed clients', async () => {
-    const { id, waypost, dht } = await connects()
+    const { id, waypost, dht } = await connectPeer()
     expect(await codeOf(dht.publish('a', 'x'.repeat(4_096)))).toBe('too-large')
     expect(await codeOf(dht.put(new Uint8Array(64 * 2 ** 20 + 1)))).toBe('too-large')
     expect(await codeOf(dht.get(NOBODYS, { signal: AbortSignal.abort() }))).toBe('aborted')

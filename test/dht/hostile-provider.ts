@@ -7,14 +7,19 @@ import { createWantReader, encodeBlockHead } from '../../protocol/dht/block-exch
 import { type DhtPeer, openPeer } from './clients.ts'
 
 /** Returns the answer to a request, or undefined for no answer. */
-export type Lie = () => Uint8Array | undefined
+export type ForgeAnswer = () => Uint8Array | undefined
 
-export interface Liar extends DhtPeer {
+export interface HostileProvider extends DhtPeer {
   readonly asked: () => number
 }
 
 /** Opens a peer that joins the room, advertises the CID, and answers block requests with `lie`. */
-export async function liar(url: string, room: string, cid: string, lie: Lie): Promise<Liar> {
+export async function liar(
+  url: string,
+  room: string,
+  cid: string,
+  lie: ForgeAnswer,
+): Promise<HostileProvider> {
   let asked = 0
   const peer = await openPeer(url)
   const host = getFeatureHost(peer.waypost, 'dht')

@@ -35,12 +35,15 @@ export function cidText(digest: Uint8Array, code = 0x12): string {
   return CID.createV1(RAW, create(code, digest)).toString()
 }
 
-interface Asking extends RequestInit {
+interface FetchOptions extends RequestInit {
   readonly as?: Identity
   readonly network?: string
 }
 
-export async function ask(path: string, { as, network, ...init }: Asking = {}): Promise<Response> {
+export async function fetchEdge(
+  path: string,
+  { as, network, ...init }: FetchOptions = {},
+): Promise<Response> {
   const pass = as && (await passFor(as.id, { network }))
   const headers = { ...(pass && { Authorization: `Bearer ${pass}` }), ...init.headers }
   const url = new URL(path, ORIGIN)
@@ -53,7 +56,7 @@ export async function ask(path: string, { as, network, ...init }: Asking = {}): 
 }
 
 export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Promise<Response> {
-  return ask(`/v1/dht/records/${await cidOf(bytes)}${query}`, {
+  return fetchEdge(`/v1/dht/records/${await cidOf(bytes)}${query}`, {
     as,
     method: 'PUT',
     body: bytes as never,
@@ -63,7 +66,7 @@ export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Pro
 /** Stores a signed record. `as` may be a peer other than the record's owner. */
 export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Promise<Response> {
   const headers = { 'Content-Type': RECORD_TYPE }
-  return ask(`/v1/dht/records/${peerIdText(key)}`, {
+  return fetchEdge(`/v1/dht/records/${peerIdText(key)}`, {
     as,
     method: 'PUT',
     headers,
@@ -71,26 +74,26 @@ export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Pro
   })
 }
 
-export function signs(peer: Identity, terms: Partial<NewRecord> = {}) {
+export function signName(peer: Identity, terms: Partial<NewRecord> = {}) {
   const now = { createdMs: Date.now(), ttlSeconds: 3_600, sequence: 1n, value: utf8('a value') }
   return signRecord(suite, peer, { kind: 'name', ...now, ...terms })
 }
 
-export function announces(
+export function signAnnouncement(
   peer: Identity,
   addresses: readonly string[] = [],
   capabilities: readonly string[] = [],
 ) {
-  const said = { addresses, capabilities, rooms: ['lobby'], mailbox: true, region: 'weur' }
-  return signs(peer, { kind: 'announcement', value: encodeAnnouncement(said) })
+  const fields = { addresses, capabilities, rooms: ['lobby'], mailbox: true, region: 'weur' }
+  return signName(peer, { kind: 'announcement', value: encodeAnnouncement(fields) })
 }
 
-export async function provides(
+export async function postProviderList(
   peer: Identity,
   keys: readonly Uint8Array[],
   region = 'weur',
 ): Promise<Response> {
   const terms = { ttlSeconds: 3_600, region, createdMs: Date.now() }
   const body = (await signProvided(peer, keys, terms)) as Uint8Array<ArrayBuffer>
-  return ask('/v1/dht/providers', { as: peer, method: 'POST', body })
+  return fetchEdge('/v1/dht/providers', { as: peer, method: 'POST', body })
 }

@@ -9,7 +9,7 @@ declare global {
 }
 
 /** Stores a file in which every block is different, and returns its CID and digest. */
-export async function puts(
+export async function putFile(
   { page }: PageClient,
   bytes = FILE_BYTES,
 ): Promise<{ cid: string; digest: string }> {
@@ -31,7 +31,7 @@ export async function puts(
  * Returns the digest of the content, or the error code. Progress events are appended to
  * `tab.events`.
  */
-export function gets({ page }: PageClient, cid: string, provide = false): Promise<string> {
+export function getFile({ page }: PageClient, cid: string, provide = false): Promise<string> {
   return page.evaluate(
     async ([cid, provide]) => {
       globalThis.stopping = new AbortController()
@@ -57,7 +57,7 @@ export function gets({ page }: PageClient, cid: string, provide = false): Promis
   )
 }
 
-export async function hasGot({ page }: PageClient, share: number): Promise<void> {
+export async function waitForProgress({ page }: PageClient, share: number): Promise<void> {
   await page.waitForFunction(
     (bytes) => Number(tab.events.at(-1)?.split(' ')[0] ?? 0) >= bytes,
     FILE_BYTES * share,

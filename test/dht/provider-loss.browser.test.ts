@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { PageClient } from '../support/page-client.ts'
-import { gets, hasGot, puts } from './provided-file.ts'
+import { getFile, putFile, waitForProgress } from './provided-file.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -27,9 +27,9 @@ it('rejects get() with `peer-unreachable` if the only provider closes during the
     await peer.joins(edge.url, 'gone')
   }
 
-  const { cid } = await puts(alice)
-  const got = gets(bob, cid)
-  await hasGot(bob, 0.1)
+  const { cid } = await putFile(alice)
+  const got = getFile(bob, cid)
+  await waitForProgress(bob, 0.1)
   await alice.page.close()
   expect(await got).toBe('peer-unreachable')
 })

@@ -11,7 +11,14 @@ import type { Key, ShardRequest } from '../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../workers/dht/shard-client.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
-import { announces, newPeer, ORIGIN, RECORD_TYPE, randomBytes, signs } from './http.edge.ts'
+import {
+  newPeer,
+  ORIGIN,
+  RECORD_TYPE,
+  randomBytes,
+  signAnnouncement,
+  signName,
+} from './http.edge.ts'
 
 const DHT_REGIONS = 'weur, enam,apac'
 type Site = '' | 'enam' | 'apac'
@@ -46,7 +53,7 @@ interface Terms {
 let networks = 0
 const newNetwork = () => `regions-${networks++}`
 
-async function ask(network: string, path: string, asking: Terms = {}): Promise<Response> {
+async function fetchEdge(network: string, path: string, asking: Terms = {}): Promise<Response> {
   const { near = 'weur', through = shards, as, body, regions = DHT_REGIONS } = asking
   const [continent, longitude] = CONTINENTS[near]
   const headers = {
@@ -69,10 +76,10 @@ const put = (
   name: { key: Key; bytes: Uint8Array },
   as: Identity,
   asking: Terms = {},
-) => ask(network, `records/${peerIdText(name.key)}`, { ...asking, as, body: name.bytes })
+) => fetchEdge(network, `records/${peerIdText(name.key)}`, { ...asking, as, body: name.bytes })
 
 const get = (network: string, key: Key, asking: Terms = {}) =>
-  ask(network, `records/${peerIdText(key)}`, asking)
+  fetchEdge(network, `records/${peerIdText(key)}`, asking)
 
 async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array | undefined> {
   const request: ShardRequest = { kind: 'get', key }
@@ -91,7 +98,7 @@ async function sequenceOf(response: Response): Promise<bigint | undefined> {
 describe('DHT in three regions', () => {
   it('stores a record in every region', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
-    const name = await signs(peer)
+    const name = await signName(peer)
     expect((await put(network, name, peer, { near: 'enam' })).status).toBe(201)
 
     // The region that received the request stores the record before it answers.
@@ -104,7 +111,7 @@ describe('DHT in three regions', () => {
 
   it('finds a record in another region if the nearest one lacks it', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
-    const name = await signs(peer)
+    const name = await signName(peer)
     expect((await put(network, name, peer, { through: without('enam', 'apac') })).status).toBe(201)
     expect(await keptIn('apac', network, name.key)).toBeUndefined()
     expect(await sequenceOf(await get(network, name.key, { near: 'apac' }))).toBe(1n)
@@ -114,12 +121,12 @@ describe('DHT in three regions', () => {
   it('keeps reading and writing while one region is down', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const through = without('')
-    const name = await announces(peer)
+    const name = await signAnnouncement(peer)
     expect((await put(network, name, peer, { through })).status).toBe(201)
     expect(await keptIn('', network, name.key)).toBeUndefined()
     expect((await get(network, name.key, { through })).status).toBe(200)
     const { peers } = (await (
-      await ask(network, `peers/${peerIdText(name.key)}`, { through })
+      await fetchEdge(network, `peers/${peerIdText(name.key)}`, { through })
     ).json()) as {
       peers: { id: string }[]
     }
@@ -134,7 +141,7 @@ describe('DHT in three regions', () => {
 
   it('serves an old record from a lagging region until the owner writes again', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
-    const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
+    const [first, second] = [await signName(peer), await signName(peer, { sequence: 2n })]
     await put(network, first, peer)
 
     for (const site of EVERYWHERE) {
@@ -157,7 +164,7 @@ describe('DHT in three regions', () => {
 
   it('accepts an empty DHT_REGIONS setting, and rejects an invalid one', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
-    const name = await signs(peer)
+    const name = await signName(peer)
     expect((await put(network, name, peer, { regions: '' })).status).toBe(201)
     expect(await keptIn('', network, name.key)).toEqual(name.bytes)
 

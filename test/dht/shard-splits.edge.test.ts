@@ -8,7 +8,7 @@ import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { headOf, keyOf, peerOf, providedOf, signedOf } from './sample-records.ts'
-import { keyIn } from './shard/simulation.ts'
+import { requestKey } from './shard/simulation.ts'
 import { askShard, shardObject } from './shard-objects.edge.ts'
 
 // Shards that are created from now on split at 16 records.
@@ -28,7 +28,7 @@ class EdgeCaller {
 
   async ask(request: ShardRequest): Promise<ShardAnswer> {
     for (let moves = 0; moves < 16; moves++) {
-      const leaf = this.leaves.leafOf(keyIn(request))
+      const leaf = this.leaves.leafOf(requestKey(request))
       this.asked.add(leaf)
       const [answer] = await askShard(this.#network, leaf, request)
       if (answer === undefined) {
@@ -65,7 +65,7 @@ async function writer(
       const key = KEYS[at] as Uint8Array
       const terms = { sequence, says: `${sequence}`, createdMs: Date.now(), peer: peerOf(at) }
       const record = signedOf(key, terms)
-      expect(await caller.ask({ kind: 'put', record, owner: peerOf(at) })).toMatchObject({
+      expect(await caller.execute({ kind: 'put', record, owner: peerOf(at) })).toMatchObject({
         kind: 'stored',
       })
       acknowledged.set(key.join(), sequence)
@@ -89,7 +89,7 @@ async function reader(
       caller = new EdgeCaller(network)
     }
 
-    const answer = sequenceIn(await caller.ask({ kind: 'get', key, of: 'signed' }))
+    const answer = sequenceIn(await caller.execute({ kind: 'get', key, of: 'signed' }))
     if (least > 0) {
       expect(answer).toBeGreaterThanOrEqual(least)
     } else {
@@ -117,7 +117,7 @@ describe('shards that split under load', () => {
 
     const fresh = new EdgeCaller(network)
     for (const key of KEYS) {
-      expect(sequenceIn(await fresh.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+      expect(sequenceIn(await fresh.execute({ kind: 'get', key, of: 'signed' }))).toBe(2)
     }
 
     // Some shards must have split more than once, and the root shard must know all its leaves.
@@ -136,7 +136,7 @@ describe('shards that split under load', () => {
 
     const another = new EdgeCaller(network)
     for (const key of KEYS) {
-      expect(sequenceIn(await another.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+      expect(sequenceIn(await another.execute({ kind: 'get', key, of: 'signed' }))).toBe(2)
     }
 
     expect(another.leaves.below('0110')).toEqual(leaves)
@@ -148,25 +148,25 @@ describe('shards that split under load', () => {
     const caller = new EdgeCaller('provided')
     const keys = Array.from({ length: 12 }, (_, at) => keyOf(at, '1111'))
     const head = headOf(peerOf(1), { createdMs: Date.now() })
-    await caller.ask({ kind: 'provide', head, keys: providedOf(keys) })
+    await caller.execute({ kind: 'provide', head, keys: providedOf(keys) })
     const announcement = (at: number) =>
       signedOf(keyOf(`peer ${at}`, '111100'), { kind: 'announcement', createdMs: Date.now() })
 
     for (let at = 0; at < 30; at++) {
-      await caller.ask({ kind: 'put', record: announcement(at), owner: peerOf(at) })
+      await caller.execute({ kind: 'put', record: announcement(at), owner: peerOf(at) })
     }
 
     expect(caller.leaves.below('1111').length).toBeGreaterThan(2)
 
     for (const key of keys) {
-      expect(await caller.ask({ kind: 'providers', key, limit: 9, near: '' })).toMatchObject({
+      expect(await caller.execute({ kind: 'providers', key, limit: 9, near: '' })).toMatchObject({
         heads: [head.bytes],
         providers: [{ peer: peerOf(1), head: 0 }],
       })
     }
 
     const target = keyOf('peer 3', '111100')
-    const answer = await caller.ask({ kind: 'closest', target, limit: 20 })
+    const answer = await caller.execute({ kind: 'closest', target, limit: 20 })
     expect(answer).toMatchObject({ kind: 'closest' })
 
     if (answer.kind === 'closest') {
@@ -175,7 +175,7 @@ describe('shards that split under load', () => {
 
     const again = headOf(peerOf(1), { createdMs: Date.now() + 1 })
     expect(
-      await caller.ask({ kind: 'provide', head: again, keys: providedOf(keys.slice(0, 1)) }),
+      await caller.execute({ kind: 'provide', head: again, keys: providedOf(keys.slice(0, 1)) }),
     ).toMatchObject({ kind: 'stored', isNew: false, accepted: 1 })
   })
 

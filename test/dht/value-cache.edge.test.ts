@@ -5,7 +5,15 @@ import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../protocol/dht/records/record.ts'
 import { cacheValue, valueCacheUrl } from '../../workers/dht/value-cache.ts'
-import { ask, newPeer, putRecord, putValue, randomBytes, signs, suite } from './http.edge.ts'
+import {
+  fetchEdge,
+  newPeer,
+  putRecord,
+  putValue,
+  randomBytes,
+  signName,
+  suite,
+} from './http.edge.ts'
 
 const cache = (caches as unknown as { readonly default: Cache }).default
 const bytesOf = async (response: Response) => new Uint8Array(await response.arrayBuffer())
@@ -29,21 +37,21 @@ async function onlyCached(network: string, aheadMs = 600_000) {
 describe('value cache', () => {
   it('gives the same response for a value as its shard would', async () => {
     const { value, path } = await onlyCached('default')
-    const head = await ask(`${path}?of=value`, { method: 'HEAD' })
+    const head = await fetchEdge(`${path}?of=value`, { method: 'HEAD' })
     expect([head.status, await bytesOf(head)]).toEqual([200, new Uint8Array()])
     const tag = head.headers.get('ETag') ?? ''
-    const got = await ask(`${path}?of=value`)
+    const got = await fetchEdge(`${path}?of=value`)
     expect([got.status, got.headers.get('ETag')]).toEqual([200, tag])
     expect(got.headers.get('Cache-Control')).toMatch(/^public, max-age=(5\d\d|600), immutable$/)
     expect(await bytesOf(got)).toEqual(value)
-    const again = await ask(`${path}?of=value`, { headers: { 'If-None-Match': tag } })
+    const again = await fetchEdge(`${path}?of=value`, { headers: { 'If-None-Match': tag } })
     expect([again.status, await bytesOf(again)]).toEqual([304, new Uint8Array()])
   })
 
   it('is not used for signed records, for other networks, or after the value expired', async () => {
     const [{ path }, over] = [await onlyCached('default'), await onlyCached('default', -1)]
     const statusOf = async (path: string, network?: string) =>
-      (await ask(path, network === undefined ? {} : { network })).status
+      (await fetchEdge(path, network === undefined ? {} : { network })).status
     expect(await statusOf(`${path}?of=signed`)).toBe(404)
     expect(await statusOf(path)).toBe(404)
     expect(await statusOf(`${path}?of=value`, 'another')).toBe(404)
@@ -56,7 +64,7 @@ describe('value cache', () => {
     const key = await suite.hash.sha256(bytes)
     await putValue(peer, bytes, '?ttl=600')
     expect(await cachedAt('default', key)).toBeUndefined()
-    const got = await ask(`/v1/dht/records/${peerIdText(key)}?of=value`)
+    const got = await fetchEdge(`/v1/dht/records/${peerIdText(key)}?of=value`)
     await expect.poll(async () => (await cachedAt('default', key))?.status).toBe(200)
     const kept = (await cachedAt('default', key)) as Response
     expect(kept.headers.get('Cache-Control')).toMatch(/^public, max-age=(59\d|600)$/)
@@ -68,14 +76,14 @@ describe('value cache', () => {
 
 it('the value cache never stores signed records', async () => {
   const peer = await newPeer()
-  const name = await signs(peer)
+  const name = await signName(peer)
   await putRecord(peer, name.key, name.bytes)
 
   for (const query of ['', '?of=signed']) {
-    expect((await ask(`/v1/dht/records/${peerIdText(name.key)}${query}`)).status).toBe(200)
+    expect((await fetchEdge(`/v1/dht/records/${peerIdText(name.key)}${query}`)).status).toBe(200)
   }
 
-  expect((await ask(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
+  expect((await fetchEdge(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
   cacheValue(
     'default',
     name.key,

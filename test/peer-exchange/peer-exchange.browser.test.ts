@@ -26,7 +26,7 @@ afterAll(async () => {
   await second?.stop()
 })
 
-const told = async (peer: PageClient) =>
+const recommendedEdges = async (peer: PageClient) =>
   ((await peer.report()).edges ?? []).flatMap(({ url, discovered }) => (discovered ? [url] : []))
 
 it('learns of another edge over a direct link after its own edge fails', async () => {
@@ -43,8 +43,8 @@ it('learns of another edge over a direct link after its own edge fails', async (
   await bob.reaches(alice, 'direct')
   await carol.joins([first.url, second.url], 'others')
   await bob.page.evaluate(async () => void (await tab.waypost.join('others')))
-  await expect.poll(() => told(bob)).toEqual([`${second.url}/`])
-  expect(await told(alice)).toEqual([])
+  await expect.poll(() => recommendedEdges(bob)).toEqual([`${second.url}/`])
+  expect(await recommendedEdges(alice)).toEqual([])
 
   await first.kill()
 
@@ -54,7 +54,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
       .toBe(`${second.url}/`)
   }
 
-  expect(await told(alice)).toEqual([`${second.url}/`])
+  expect(await recommendedEdges(alice)).toEqual([`${second.url}/`])
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 })
     .toBe('connected')

@@ -35,7 +35,7 @@ const as = (identity: string) => ({ identity, directory })
 const both = () => [first.url, second.url]
 
 /** Returns the edges that peers recommended. */
-const toldOf = (waypost: Waypost) =>
+const recommendedEdges = (waypost: Waypost) =>
   (reportOf(waypost).edges ?? []).flatMap(({ url, discovered, inUse }) =>
     discovered ? [{ url, inUse }] : [],
   )
@@ -50,7 +50,9 @@ describe('a client that is configured with one edge', () => {
     const [alice, bob] = [await openClient(first.url, as('alice')), await openClient(both())]
     const room = newRoom()
     await Promise.all([alice.join(room), bob.join(room)])
-    await expect.poll(() => toldOf(alice)).toEqual([{ url: `${second.url}/`, inUse: false }])
+    await expect
+      .poll(() => recommendedEdges(alice))
+      .toEqual([{ url: `${second.url}/`, inUse: false }])
     await alice.close()
     await first.kill()
 
@@ -81,7 +83,7 @@ describe('a client that is configured with one edge', () => {
     const [alice, bob] = [await openClient(first.url), await openClient(both())]
     const room = newRoom()
     const [here] = await Promise.all([alice.join(room), bob.join(room)])
-    await expect.poll(() => toldOf(alice).length).toBe(1)
+    await expect.poll(() => recommendedEdges(alice).length).toBe(1)
     await first.kill()
 
     try {

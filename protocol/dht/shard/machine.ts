@@ -164,8 +164,8 @@ export class ShardMachine<Origin, Child>
    * errors.
    */
   gauges(): ShardGauges {
-    // The stored row count may be off by up to `#storeCountEvery`. That error is too large for a small
-    // shard, so a small shard counts its rows once.
+    // The stored row count may be off by up to `#storeCountEvery`. That error is too large for a
+    // small shard, so a small shard counts its rows once.
     if (!this.#isCounted && this.#records < 8 * this.#storeCountEvery) {
       this.#records = this.#store.counted()
     }

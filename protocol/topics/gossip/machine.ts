@@ -773,7 +773,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  /** Requests a message from each forwarding neighbour that was linked when it was published. */
+  /** Requests a message from each forwarding neighbour that has been linked for long enough. */
   #sendProbe(id: string, nowMs: number): void {
     for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours) {
       if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {

@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { deployedWith, roomObject } from '../../core/signaling-room/rooms.edge.ts'
-import { ask, newPeer as newIdentity, putValue, randomBytes } from '../../dht/http.edge.ts'
+import { fetchEdge, newPeer as newIdentity, putValue, randomBytes } from '../../dht/http.edge.ts'
 import { MailSocket } from '../../mail/edge/socket.edge.ts'
 import { newOwner } from '../../mail/support/participants.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'
@@ -138,7 +138,7 @@ describe('a peer that an administrator has banned', () => {
       const { error } = (await refused.json()) as { error: { code: string; message: string } }
       expect([refused.status, error.code]).toEqual([403, 'blacklisted'])
       expect(error.message).toMatch(/until an administrator removes it$/)
-      expect((await ask('/v1/dht/providers/bafkqaaa')).status).not.toBe(403)
+      expect((await fetchEdge('/v1/dht/providers/bafkqaaa')).status).not.toBe(403)
     }))
 
   it('can join again after its blacklist entry is removed', () =>
@@ -265,13 +265,13 @@ describe('a peer that commits offences', () => {
 })
 
 async function badlyPut(as: Awaited<ReturnType<typeof newIdentity>>): Promise<string> {
-  const response = await ask(
+  const response = await fetchEdge(
     '/v1/dht/records/bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku',
     {
       as,
       method: 'PUT',
       body: randomBytes(20),
-    } as Parameters<typeof ask>[1],
+    } as Parameters<typeof fetchEdge>[1],
   )
 
   return ((await response.json()) as { error: { code: string } }).error.code

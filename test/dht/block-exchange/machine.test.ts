@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/dht/block-exchange/machine.ts'
 import { expectReleased } from '../../support/released.ts'
 
-class Scene {
+class Scenario {
   readonly machine = new ExchangeMachine()
   nowMs = 1_000_000
   readonly opened: string[] = []
@@ -27,15 +27,15 @@ class Scene {
 
   constructor(...peers: string[]) {
     for (const peer of peers) {
-      this.give({ kind: 'provider', peer })
+      this.dispatch({ kind: 'provider', peer })
     }
 
-    this.give({ kind: 'searched' })
+    this.dispatch({ kind: 'searched' })
   }
 
-  wants(...blocks: string[]): this {
+  want(...blocks: string[]): this {
     for (const block of blocks) {
-      this.give({ kind: 'want', block })
+      this.dispatch({ kind: 'want', block })
     }
 
     return this
@@ -45,14 +45,14 @@ class Scene {
    * Makes the peer deliver a block. The default is the first block that was requested from that
    * peer.
    */
-  brings(peer: string, block = this.of(peer)[0] as string): this {
+  deliver(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
-    return this.give({ kind: 'received', peer, block })
+    return this.dispatch({ kind: 'received', peer, block })
   }
 
-  lacks(peer: string, block = this.of(peer)[0] as string): this {
+  reportMissing(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
-    return this.give({ kind: 'missing', peer, block })
+    return this.dispatch({ kind: 'missing', peer, block })
   }
 
   of(peer: string): readonly string[] {
@@ -76,14 +76,14 @@ class Scene {
       }
 
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
 
     this.nowMs = untilMs
     return this
   }
 
-  give(input: ExchangeInput): this {
+  dispatch(input: ExchangeInput): this {
     for (const effect of this.machine.receive(input, this.nowMs)) {
       switch (effect.kind) {
         case 'open':
@@ -136,32 +136,35 @@ const upTo = (count: number) => Array.from({ length: count }, (_, i) => `${i}`)
 
 describe('block scheduling', () => {
   it('distributes requests round-robin until the request window of each peer is full', () => {
-    const scene = new Scene('a', 'b').wants(...upTo(20))
-    expect([scene.of('a').length, scene.of('b').length]).toEqual([EXCHANGE_WINDOW, EXCHANGE_WINDOW])
-    expect(new Set([...scene.of('a'), ...scene.of('b')]).size).toBe(16)
-    scene.brings('a').brings('a')
-    expect([scene.got.length, scene.of('a').length]).toEqual([2, EXCHANGE_WINDOW])
+    const scenario = new Scenario('a', 'b').want(...upTo(20))
+    expect([scenario.of('a').length, scenario.of('b').length]).toEqual([
+      EXCHANGE_WINDOW,
+      EXCHANGE_WINDOW,
+    ])
+    expect(new Set([...scenario.of('a'), ...scenario.of('b')]).size).toBe(16)
+    scenario.deliver('a').deliver('a')
+    expect([scenario.got.length, scenario.of('a').length]).toEqual([2, EXCHANGE_WINDOW])
   })
 
   it('opens no stream until a block is needed', () => {
-    expect(new Scene('a').after(60_000).opened).toEqual([])
+    expect(new Scenario('a').after(60_000).opened).toEqual([])
   })
 
   it('requests a block from another peer if the first peer does not have it', () => {
-    const scene = new Scene('a', 'b').wants('x')
-    scene.lacks('a')
-    expect(scene.of('b')).toEqual(['x'])
-    expect(scene.brings('b').got).toEqual(['x'])
+    const scenario = new Scenario('a', 'b').want('x')
+    scenario.reportMissing('a')
+    expect(scenario.of('b')).toEqual(['x'])
+    expect(scenario.deliver('b').got).toEqual(['x'])
   })
 
   it('fails a block that no peer has', () => {
-    const scene = new Scene('a', 'b').wants('x')
-    scene.lacks('a').lacks('b')
-    expect(scene.failed).toEqual(['x missing'])
+    const scenario = new Scenario('a', 'b').want('x')
+    scenario.reportMissing('a').reportMissing('b')
+    expect(scenario.failed).toEqual(['x missing'])
   })
 
   it('fails a block if the search finds no providers', () => {
-    expect(new Scene().wants('x').failed).toEqual(['x unreachable'])
+    expect(new Scenario().want('x').failed).toEqual(['x unreachable'])
     const machine = new ExchangeMachine()
 
     // The machine starts only one search, however many blocks are needed. `searched` reports that
@@ -199,74 +202,79 @@ describe('block scheduling', () => {
   })
 
   it('immediately reassigns the requests of a peer that leaves', () => {
-    const scene = new Scene('a', 'b').wants(...upTo(6))
-    const lost = scene.of('a')
-    scene.asked.delete('a')
-    scene.give({ kind: 'lost', peer: 'a' })
-    expect(scene.of('b')).toEqual(expect.arrayContaining([...lost]))
+    const scenario = new Scenario('a', 'b').want(...upTo(6))
+    const lost = scenario.of('a')
+    scenario.asked.delete('a')
+    scenario.dispatch({ kind: 'lost', peer: 'a' })
+    expect(scenario.of('b')).toEqual(expect.arrayContaining([...lost]))
   })
 
   it('accepts a block whose sender has since disconnected', () => {
-    const scene = new Scene('a').wants('x')
-    scene.give({ kind: 'lost', peer: 'a' }).give({ kind: 'received', peer: 'a', block: 'x' })
-    expect(scene.got).toEqual(['x'])
+    const scenario = new Scenario('a').want('x')
+    scenario
+      .dispatch({ kind: 'lost', peer: 'a' })
+      .dispatch({ kind: 'received', peer: 'a', block: 'x' })
+    expect(scenario.got).toEqual(['x'])
   })
 })
 
 describe('block scheduling with misbehaving and slow providers', () => {
   it('disconnects a peer that sends corrupt data, and never requests a block from it again', () => {
-    const scene = new Scene('a', 'b').wants(...upTo(30))
-    scene.give({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
-    expect([scene.drops, scene.closed]).toEqual([['wrong-key'], ['a']])
+    const scenario = new Scenario('a', 'b').want(...upTo(30))
+    scenario.dispatch({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
+    expect([scenario.drops, scenario.closed]).toEqual([['wrong-key'], ['a']])
 
     for (let i = 0; i < 30; i++) {
-      scene.brings('b')
+      scenario.deliver('b')
     }
 
-    expect([scene.got.length, scene.opened]).toEqual([30, ['a', 'b']])
+    expect([scenario.got.length, scenario.opened]).toEqual([30, ['a', 'b']])
   })
 
   it('closes the stream to an unresponsive peer, and reopens it a limited number of times', () => {
-    const scene = new Scene('a').wants('x').after(EXCHANGE_STALL_MS - 1)
-    expect(scene.closed).toEqual([])
-    scene.after(1)
-    expect(scene.closed).toEqual(['a'])
-    expect(scene.after(EXCHANGE_RETRY_MS).opened).toEqual(['a', 'a'])
-    scene.after(
+    const scenario = new Scenario('a').want('x').after(EXCHANGE_STALL_MS - 1)
+    expect(scenario.closed).toEqual([])
+    scenario.after(1)
+    expect(scenario.closed).toEqual(['a'])
+    expect(scenario.after(EXCHANGE_RETRY_MS).opened).toEqual(['a', 'a'])
+    scenario.after(
       EXCHANGE_TRIES_MAX * (EXCHANGE_STALL_MS + EXCHANGE_RETRY_MS * 2 ** EXCHANGE_TRIES_MAX),
     )
-    expect([scene.opened.length, scene.failed]).toEqual([EXCHANGE_TRIES_MAX, ['x unreachable']])
+    expect([scenario.opened.length, scenario.failed]).toEqual([
+      EXCHANGE_TRIES_MAX,
+      ['x unreachable'],
+    ])
   })
 
   it('stays connected to a slow peer as long as data keeps arriving', () => {
-    const scene = new Scene('a').wants('x')
+    const scenario = new Scenario('a').want('x')
     for (let i = 0; i < 10; i++) {
-      scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
+      scenario.after(EXCHANGE_STALL_MS - 1).dispatch({ kind: 'progress', peer: 'a' })
     }
 
-    expect(scene.closed).toEqual([])
-    expect(scene.brings('a').got).toEqual(['x'])
+    expect(scenario.closed).toEqual([])
+    expect(scenario.deliver('a').got).toEqual(['x'])
   })
 
   it('also requests overdue blocks from an idle peer, and uses whichever answer comes first', () => {
-    const scene = new Scene('a', 'b').wants('x', 'y')
-    scene.brings('b', 'y')
-    scene.after(EXCHANGE_STEAL_MS - 1)
-    expect(scene.of('b')).toEqual([])
-    scene.after(1)
-    expect(scene.of('b')).toEqual(['x'])
-    scene.brings('b').brings('a')
-    expect(scene.got).toEqual(['y', 'x'])
+    const scenario = new Scenario('a', 'b').want('x', 'y')
+    scenario.deliver('b', 'y')
+    scenario.after(EXCHANGE_STEAL_MS - 1)
+    expect(scenario.of('b')).toEqual([])
+    scenario.after(1)
+    expect(scenario.of('b')).toEqual(['x'])
+    scenario.deliver('b').deliver('a')
+    expect(scenario.got).toEqual(['y', 'x'])
   })
 
   it('does not time out a peer that has no outstanding requests', () => {
-    const scene = new Scene('a')
-      .wants('x')
-      .brings('a')
+    const scenario = new Scenario('a')
+      .want('x')
+      .deliver('a')
       .after(10 * EXCHANGE_STALL_MS)
-    expect([scene.closed, scene.machine.wakeAtMs]).toEqual([[], undefined])
-    scene.wants('y').after(EXCHANGE_STALL_MS - 1)
-    expect(scene.closed).toEqual([])
+    expect([scenario.closed, scenario.machine.wakeAtMs]).toEqual([[], undefined])
+    scenario.want('y').after(EXCHANGE_STALL_MS - 1)
+    expect(scenario.closed).toEqual([])
   })
 })
 
@@ -284,56 +292,60 @@ describe('block exchange with random peers', () => {
         fc.array(deed, { maxLength: 80 }),
         fc.integer({ min: 1, max: 40 }),
         (deeds, count) => {
-          const scene = new Scene('a', 'honest', 'b').wants(...upTo(count))
+          const scenario = new Scenario('a', 'honest', 'b').want(...upTo(count))
           for (const { peer, what, ms } of deeds) {
-            while (scene.of('honest').length > 0) {
-              scene.brings('honest')
+            while (scenario.of('honest').length > 0) {
+              scenario.deliver('honest')
             }
 
-            scene.after(Math.min(ms, EXCHANGE_STALL_MS - 1))
+            scenario.after(Math.min(ms, EXCHANGE_STALL_MS - 1))
 
-            if (peer === 'honest' || scene.of(peer).length === 0) {
+            if (peer === 'honest' || scenario.of(peer).length === 0) {
               continue
             }
 
             if (what === 'brings') {
-              scene.brings(peer)
+              scenario.deliver(peer)
             }
 
             if (what === 'lacks') {
-              scene.lacks(peer)
+              scenario.reportMissing(peer)
             }
 
             if (what === 'lies') {
-              scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
+              scenario.dispatch({ kind: 'misbehaved', peer, reason: 'wrong-key' })
             }
 
             if (what === 'leaves') {
-              scene.asked.delete(peer)
-              scene.give({ kind: 'lost', peer })
+              scenario.asked.delete(peer)
+              scenario.dispatch({ kind: 'lost', peer })
             }
           }
 
-          for (let i = 0; i < 200 && scene.got.length < count; i++) {
-            while (scene.of('honest').length > 0) {
-              scene.brings('honest')
+          for (let i = 0; i < 200 && scenario.got.length < count; i++) {
+            while (scenario.of('honest').length > 0) {
+              scenario.deliver('honest')
             }
 
-            scene.after(1_000)
+            scenario.after(1_000)
           }
 
-          expect([...scene.got].sort()).toEqual(upTo(count).sort())
-          expect(scene.failed).toEqual([])
+          expect([...scenario.got].sort()).toEqual(upTo(count).sort())
+          expect(scenario.failed).toEqual([])
 
           // A block that was requested twice occupies the slower peer's window until it answers
           // too.
           for (const peer of ['a', 'honest', 'b']) {
-            while (scene.of(peer).length > 0) {
-              scene.brings(peer)
+            while (scenario.of(peer).length > 0) {
+              scenario.deliver(peer)
             }
           }
 
-          expectReleased(scene.machine, ['#wanted', 'wakeAtMs', { '#providers.*': ['requested'] }])
+          expectReleased(scenario.machine, [
+            '#wanted',
+            'wakeAtMs',
+            { '#providers.*': ['requested'] },
+          ])
         },
       ),
     )

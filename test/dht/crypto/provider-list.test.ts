@@ -58,7 +58,7 @@ async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {
   return list
 }
 
-const judged = async (bytes: Uint8Array, nowMs = NOW) => {
+const verdictFor = async (bytes: Uint8Array, nowMs = NOW) => {
   const list = await verifyProvided(suite, bytes, nowMs)
   return typeof list === 'string' ? list : 'provided'
 }
@@ -127,12 +127,12 @@ describe('provider list', () => {
 
   it('is valid from ten minutes before its creation until it expires, at most a day later', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
-    expect(await judged(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
-    expect(await judged(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
-    expect(await judged(bytes, NOW + 3_599_999)).toBe('provided')
-    expect(await judged(bytes, NOW + 3_600_000)).toBe('expired')
-    expect(await judged(await forged({ ttlSeconds: 86_401 }))).toBe('expired')
-    expect(await judged(await forged({ ttlSeconds: 59 }))).toBe('expired')
+    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
+    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
+    expect(await verdictFor(bytes, NOW + 3_599_999)).toBe('provided')
+    expect(await verdictFor(bytes, NOW + 3_600_000)).toBe('expired')
+    expect(await verdictFor(await forged({ ttlSeconds: 86_401 }))).toBe('expired')
+    expect(await verdictFor(await forged({ ttlSeconds: 59 }))).toBe('expired')
   })
 
   it('is refused if a field was altered', async () => {
@@ -151,30 +151,32 @@ describe('provider list', () => {
 
     for (const [what, where] of Object.entries(at)) {
       const altered = patched(bytes, where, Uint8Array.of((bytes[where] ?? 0) ^ 1))
-      expect([what, await judged(altered)]).toEqual([what, 'wrong-signature'])
+      expect([what, await verdictFor(altered)]).toEqual([what, 'wrong-signature'])
     }
 
-    expect(await judged(flipped(bytes, 8 * bytes.length - 1))).toBe('wrong-key')
-    expect(await judged(bytes.subarray(0, -1))).toBe('malformed')
-    expect(await judged(Uint8Array.from([...bytes, 0]))).toBe('malformed')
-    expect(await judged(new Uint8Array(40_000))).toBe('too-large')
-    expect(await judged(new Uint8Array())).toBe('malformed')
+    expect(await verdictFor(flipped(bytes, 8 * bytes.length - 1))).toBe('wrong-key')
+    expect(await verdictFor(bytes.subarray(0, -1))).toBe('malformed')
+    expect(await verdictFor(Uint8Array.from([...bytes, 0]))).toBe('malformed')
+    expect(await verdictFor(new Uint8Array(40_000))).toBe('too-large')
+    expect(await verdictFor(new Uint8Array())).toBe('malformed')
   })
 
   it('is refused if its root or its count does not match its keys', async () => {
     const two = keys.slice(0, 2)
-    expect(await judged(await forged({}))).toBe('provided')
-    expect(await judged(await forged({ root: buildMerkleTree(keys.slice(0, 3)).root }))).toBe(
+    expect(await verdictFor(await forged({}))).toBe('provided')
+    expect(await verdictFor(await forged({ root: buildMerkleTree(keys.slice(0, 3)).root }))).toBe(
       'wrong-key',
     )
-    expect(await judged(await forged({ count: 3 }))).toBe('malformed')
+    expect(await verdictFor(await forged({ count: 3 }))).toBe('malformed')
     const unsorted = two.toSorted(compareBytes).toReversed()
-    expect(await judged(encodeList((await forged({})).slice(0, -64), unsorted))).toBe('malformed')
+    expect(await verdictFor(encodeList((await forged({})).slice(0, -64), unsorted))).toBe(
+      'malformed',
+    )
   })
 
   it('is refused if it was signed with another signature context, and is attributed to the peer that signed it', async () => {
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
-      const reason = await judged(await forged({}, keys.slice(0, 2), ann, context))
+      const reason = await verdictFor(await forged({}, keys.slice(0, 2), ann, context))
       expect([what, reason]).toEqual([what, what === 'SIGN_LIST' ? 'provided' : 'wrong-signature'])
     }
 

@@ -67,7 +67,7 @@ beforeAll(async () => {
   presence = await signRecord(suite, ann, PRESENCE)
 })
 
-const judged = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
+const verdictFor = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
   const verdict = await verifyRecord(suite, bytes, key, nowMs)
   return typeof verdict === 'string' ? verdict : verdict.kind
 }
@@ -112,10 +112,10 @@ describe('signed record', () => {
 
   it('is valid from ten minutes before its creation until it expires', async () => {
     const end = NOW + 3_600_000
-    expect(await judged(name.bytes, name.key, NOW - DHT_AHEAD_MS)).toBe('name')
-    expect(await judged(name.bytes, name.key, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
-    expect(await judged(name.bytes, name.key, end - 1)).toBe('name')
-    expect(await judged(name.bytes, name.key, end)).toBe('expired')
+    expect(await verdictFor(name.bytes, name.key, NOW - DHT_AHEAD_MS)).toBe('name')
+    expect(await verdictFor(name.bytes, name.key, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
+    expect(await verdictFor(name.bytes, name.key, end - 1)).toBe('name')
+    expect(await verdictFor(name.bytes, name.key, end)).toBe('expired')
   })
 
   it.each<readonly ['name' | 'announcement', number]>([
@@ -130,21 +130,21 @@ describe('signed record', () => {
       )
 
     const key = kind === 'name' ? name.key : ann.id
-    expect(await judged(await of(60), key)).toBe(kind)
-    expect(await judged(await of(59), key)).toBe('expired')
-    expect(await judged(await of(most), key)).toBe(kind)
-    expect(await judged(await of(most + 1), key)).toBe('expired')
+    expect(await verdictFor(await of(60), key)).toBe(kind)
+    expect(await verdictFor(await of(59), key)).toBe('expired')
+    expect(await verdictFor(await of(most), key)).toBe(kind)
+    expect(await verdictFor(await of(most + 1), key)).toBe('expired')
   })
 
   it('is valid only under the DHT key that is derived from it', async () => {
-    expect(await judged(name.bytes, flipped(name.key, 3))).toBe('wrong-key')
-    expect(await judged(name.bytes, ann.id)).toBe('wrong-key')
-    expect(await judged(presence.bytes, name.key)).toBe('wrong-key')
-    expect(await judged(name.bytes, await nameKey(suite.hash, bob.id, SALT))).toBe('wrong-key')
-    expect(await judged(name.bytes, await nameKey(suite.hash, ann.id, utf8('old')))).toBe(
+    expect(await verdictFor(name.bytes, flipped(name.key, 3))).toBe('wrong-key')
+    expect(await verdictFor(name.bytes, ann.id)).toBe('wrong-key')
+    expect(await verdictFor(presence.bytes, name.key)).toBe('wrong-key')
+    expect(await verdictFor(name.bytes, await nameKey(suite.hash, bob.id, SALT))).toBe('wrong-key')
+    expect(await verdictFor(name.bytes, await nameKey(suite.hash, ann.id, utf8('old')))).toBe(
       'wrong-key',
     )
-    expect(await judged(name.bytes, name.key.subarray(1))).toBe('malformed')
+    expect(await verdictFor(name.bytes, name.key.subarray(1))).toBe('malformed')
   })
 
   it('is refused if a field was altered', async () => {
@@ -152,7 +152,7 @@ describe('signed record', () => {
     const reasons: Record<string, string> = {}
 
     for (const [what, where] of Object.entries(at)) {
-      reasons[what] = await judged(
+      reasons[what] = await verdictFor(
         patched(name.bytes, where, Uint8Array.of((name.bytes[where] ?? 0) ^ 1)),
         name.key,
       )
@@ -169,17 +169,17 @@ describe('signed record', () => {
     })
 
     const key = flipped(name.bytes, 8 * (name.bytes.length - SIGNATURE_BYTES - PUBLIC_KEY_BYTES))
-    expect(await judged(key, name.key)).toBe('wrong-key')
-    expect(await judged(flipped(name.bytes, 8 * name.bytes.length - 1), name.key)).toBe(
+    expect(await verdictFor(key, name.key)).toBe('wrong-key')
+    expect(await verdictFor(flipped(name.bytes, 8 * name.bytes.length - 1), name.key)).toBe(
       'wrong-signature',
     )
-    expect(await judged(name.bytes.subarray(0, -1), name.key)).toBe('malformed')
+    expect(await verdictFor(name.bytes.subarray(0, -1), name.key)).toBe('malformed')
   })
 
   it('is refused if it was signed with another signature context', async () => {
-    expect(await judged(await forged({}), name.key)).toBe('name')
+    expect(await verdictFor(await forged({}), name.key)).toBe('name')
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
-      const reason = await judged(await forged({}, context), name.key)
+      const reason = await verdictFor(await forged({}, context), name.key)
       expect([what, reason]).toEqual([what, what === 'SIGN_RECORD' ? 'name' : 'wrong-signature'])
     }
   })
@@ -187,8 +187,8 @@ describe('signed record', () => {
   it("is refused if another peer signed it, even if it contains the owner's public key", async () => {
     const covered = signedBytesOfRecord({ ...NAME, salt: SALT }, ann.key.publicKey)
     const bytes = encodeSigned(covered, await bob.key.sign(SIGN_RECORD, covered))
-    expect(await judged(bytes, name.key)).toBe('wrong-signature')
-    expect(await judged(await forged({}, SIGN_RECORD, bob), name.key)).toBe('wrong-key')
+    expect(await verdictFor(bytes, name.key)).toBe('wrong-signature')
+    expect(await verdictFor(await forged({}, SIGN_RECORD, bob), name.key)).toBe('wrong-key')
   })
 
   it('has a signature that is not valid for another kind, salt or sequence number', async () => {
@@ -200,16 +200,16 @@ describe('signed record', () => {
       )
 
     const salted = await nameKey(suite.hash, ann.id, utf8('olds'))
-    expect(await judged(moved({}), name.key)).toBe('name')
-    expect(await judged(moved({ sequence: 8n }), name.key)).toBe('wrong-signature')
-    expect(await judged(moved({ salt: utf8('olds') }), salted)).toBe('wrong-signature')
+    expect(await verdictFor(moved({}), name.key)).toBe('name')
+    expect(await verdictFor(moved({ sequence: 8n }), name.key)).toBe('wrong-signature')
+    expect(await verdictFor(moved({ salt: utf8('olds') }), salted)).toBe('wrong-signature')
     const asPresence = moved({ kind: 'announcement', salt: new Uint8Array(), value: HERE })
-    expect(await judged(asPresence, ann.id)).toBe('wrong-signature')
+    expect(await verdictFor(asPresence, ann.id)).toBe('wrong-signature')
   })
 
   it('is refused if its announcement cannot be decoded', async () => {
     const other = await forged({ kind: 'announcement', salt: new Uint8Array(), value: utf8('{}') })
-    expect(await judged(other, ann.id)).toBe('malformed')
+    expect(await verdictFor(other, ann.id)).toBe('malformed')
     await expect(signRecord(suite, ann, { ...PRESENCE, value: utf8('{}') })).rejects.toThrow(
       RangeError,
     )
@@ -225,15 +225,15 @@ describe('signed record', () => {
 
   it('is checked in the documented order, starting with the cheapest check', async () => {
     const wrong = await forged({ createdMs: NOW + DHT_AHEAD_MS + 1 }, SIGN_LIST, bob)
-    expect(await judged(wrong, name.key)).toBe('expired')
-    expect(await judged(wrong, name.key, NOW + 1)).toBe('wrong-key')
-    expect(await judged(wrong, await nameKey(suite.hash, bob.id, SALT), NOW + 1)).toBe(
+    expect(await verdictFor(wrong, name.key)).toBe('expired')
+    expect(await verdictFor(wrong, name.key, NOW + 1)).toBe('wrong-key')
+    expect(await verdictFor(wrong, await nameKey(suite.hash, bob.id, SALT), NOW + 1)).toBe(
       'wrong-signature',
     )
-    expect(await judged(Uint8Array.from([...wrong, ...new Uint8Array(5_000)]), name.key)).toBe(
+    expect(await verdictFor(Uint8Array.from([...wrong, ...new Uint8Array(5_000)]), name.key)).toBe(
       'too-large',
     )
-    expect(await judged(Uint8Array.from([...wrong, 0]), name.key)).toBe('malformed')
+    expect(await verdictFor(Uint8Array.from([...wrong, 0]), name.key)).toBe('malformed')
   })
 
   it('has its signature verified only after all other checks', async () => {
@@ -264,16 +264,16 @@ describe.each([
   it('is keyed by the hash of its value', async () => {
     const value = await makeValue(suite.hash, { value: utf8('waypost'), ttlSeconds: 60, code })
     expect(await verifyRecord(suite, value.bytes, value.key, NOW)).toEqual(value)
-    expect(await judged(flipped(value.bytes, 8 * 6), value.key)).toBe('wrong-key')
-    expect(await judged(value.bytes, flipped(value.key, 0))).toBe('wrong-key')
-    expect(await judged(value.bytes, new Uint8Array())).toBe('malformed')
+    expect(await verdictFor(flipped(value.bytes, 8 * 6), value.key)).toBe('wrong-key')
+    expect(await verdictFor(value.bytes, flipped(value.key, 0))).toBe('wrong-key')
+    expect(await verdictFor(value.bytes, new Uint8Array())).toBe('malformed')
     const other = encodeValue({
       code: code === BLAKE3 ? SHA2_256 : BLAKE3,
       ttlSeconds: 60,
       value: utf8('waypost'),
     })
 
-    expect(await judged(other, value.key)).toBe('wrong-key')
+    expect(await verdictFor(other, value.key)).toBe('wrong-key')
   })
 
   it('can be empty, and has a size limit', async () => {
@@ -284,17 +284,17 @@ describe.each([
         code,
       })
 
-      expect(await judged(value.bytes, value.key)).toBe('value')
+      expect(await verdictFor(value.bytes, value.key)).toBe('value')
     }
 
     const over = new Uint8Array(RECORD_BYTES_MAX + 1).fill(1, 0, 1).fill(code, 1, 2)
-    expect(await judged(over, name.key)).toBe('too-large')
+    expect(await verdictFor(over, name.key)).toBe('too-large')
   })
 
   it('must have a TTL between a minute and a week', async () => {
     const lasting = async (ttlSeconds: number) => {
       const value = await makeValue(suite.hash, { value: utf8('a'), ttlSeconds, code })
-      return judged(value.bytes, value.key)
+      return verdictFor(value.bytes, value.key)
     }
     expect(await lasting(60)).toBe('value')
     expect(await lasting(604_800)).toBe('value')
@@ -308,13 +308,13 @@ describe('record verification', () => {
     const ipns = { name: Uint8Array.of(0, 2, 8, 1), record: utf8('signed elsewhere') }
     const key = await ipnsKey(suite.hash, ipns.name)
     expect(hex(key)).toBe(hex(await suite.hash.sha256(utf8('waypost ipns'), ipns.name)))
-    expect(await judged(encodeIpns(ipns), key)).toBe('wrong-signature')
-    expect(await judged(encodeIpns(ipns), name.key)).toBe('wrong-key')
+    expect(await verdictFor(encodeIpns(ipns), key)).toBe('wrong-signature')
+    expect(await verdictFor(encodeIpns(ipns), name.key)).toBe('wrong-key')
   })
 
   it('rejects an empty record and a record of zeros as malformed', async () => {
-    expect(await judged(new Uint8Array(), name.key)).toBe('malformed')
-    expect(await judged(new Uint8Array(100_000), name.key)).toBe('malformed')
+    expect(await verdictFor(new Uint8Array(), name.key)).toBe('malformed')
+    expect(await verdictFor(new Uint8Array(100_000), name.key)).toBe('malformed')
   })
 })
 

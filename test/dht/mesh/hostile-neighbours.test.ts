@@ -9,12 +9,12 @@ import { encodeMesh, type MeshMessage, tryDecodeMesh } from '../../../protocol/d
 import { MESH_NEIGHBOURS_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
 import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import { Random } from '../../sim/random.ts'
-import { forgedRecord, recordOf } from './simulation/records.ts'
+import { fakeRecord, forgedRecord } from './simulation/records.ts'
 
 const NEIGHBOURS = 12
 const FOREVER_MS = Number.POSITIVE_INFINITY
 
-class Mob {
+class Fuzzer {
   readonly random: Random
   readonly node: MeshNode
   readonly keys: Uint8Array[]
@@ -33,7 +33,7 @@ class Mob {
     this.node = new MeshNode({ self: this.random.bytes(32), random: () => this.random.unit() })
   }
 
-  gives(input: MeshInput): void {
+  dispatch(input: MeshInput): void {
     for (const effect of this.node.receive(input, this.nowMs)) {
       if (effect.kind === 'send') {
         expect(this.linked.has(effect.neighbour)).toBe(true)
@@ -56,7 +56,7 @@ class Mob {
     expect(this.node.neighbours).toBeLessThanOrEqual(MESH_NEIGHBOURS_MAX)
   }
 
-  passes(ms: number): void {
+  advance(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
       const atMs = this.node.wakeAtMs
@@ -69,7 +69,7 @@ class Mob {
       }
 
       this.nowMs = Math.max(this.nowMs, atMs)
-      this.gives({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
 
       if (this.node.wakeAtMs === atMs && wakes > 100) {
         throw new Error(`the node did not advance its timer after waking at ${atMs}`)
@@ -79,38 +79,38 @@ class Mob {
     this.nowMs = untilMs
   }
 
-  does(): void {
+  takeRandomStep(): void {
     const { random } = this
     const neighbour = random.below(NEIGHBOURS)
     const key = random.pick(this.keys)
     random.pick([
-      () => this.#links(neighbour),
-      () => this.#links(neighbour),
-      () => this.#unlinks(random.chance(0.2) ? neighbour : -1),
-      () => this.#says(neighbour, encodeMesh(this.#message(neighbour))),
-      () => this.#says(neighbour, encodeMesh(this.#message(neighbour))),
-      () => this.#says(neighbour, encodeMesh(this.#message(neighbour))),
-      () => this.#says(neighbour, random.bytes(random.below(80))),
+      () => this.#link(neighbour),
+      () => this.#link(neighbour),
+      () => this.#unlink(random.chance(0.2) ? neighbour : -1),
+      () => this.#receive(neighbour, encodeMesh(this.#message(neighbour))),
+      () => this.#receive(neighbour, encodeMesh(this.#message(neighbour))),
+      () => this.#receive(neighbour, encodeMesh(this.#message(neighbour))),
+      () => this.#receive(neighbour, random.bytes(random.below(80))),
       () =>
-        this.#begins((lookup) => ({
+        this.#startLookup((lookup) => ({
           kind: 'find',
           lookup,
           wanted: random.pick(['value', 'nodes', 'providers']),
           key,
         })),
       () =>
-        this.#begins((lookup) => ({
+        this.#startLookup((lookup) => ({
           kind: 'put',
           lookup,
           itemKind: random.pick(['record', 'provided']),
           key,
           item: this.#item(key),
         })),
-      () => this.gives({ kind: 'publish', itemKind: 'record', key, item: this.#item(key) }),
+      () => this.dispatch({ kind: 'publish', itemKind: 'record', key, item: this.#item(key) }),
 
       () => this.startVerification(),
       () => this.startVerification(),
-      () => this.passes(random.exponential(300)),
+      () => this.advance(random.exponential(300)),
     ])()
   }
 
@@ -121,42 +121,47 @@ class Mob {
     }
 
     const item = this.random.chance(0.7) ? this.#item(task.key) : undefined
-    this.gives({ kind: 'verified', task: task.task, item })
+    this.dispatch({ kind: 'verified', task: task.task, item })
   }
 
   #item(key: Uint8Array) {
-    return recordOf(key, 1 + this.random.below(3), false, FOREVER_MS)
+    return fakeRecord(key, 1 + this.random.below(3), false, FOREVER_MS)
   }
 
-  #links(neighbour: number): void {
+  #link(neighbour: number): void {
     if (this.linked.has(neighbour)) {
       return
     }
 
     this.linked.add(neighbour)
-    this.gives({ kind: 'linked', neighbour, node: this.random.bytes(32), roundTripMs: undefined })
+    this.dispatch({
+      kind: 'linked',
+      neighbour,
+      node: this.random.bytes(32),
+      roundTripMs: undefined,
+    })
   }
 
-  #unlinks(neighbour: number): void {
+  #unlink(neighbour: number): void {
     if (!this.linked.delete(neighbour)) {
       return
     }
 
-    this.gives({ kind: 'unlinked', neighbour })
+    this.dispatch({ kind: 'unlinked', neighbour })
   }
 
-  #says(neighbour: number, bytes: Uint8Array): void {
-    this.gives({ kind: 'message', neighbour, bytes })
+  #receive(neighbour: number, bytes: Uint8Array): void {
+    this.dispatch({ kind: 'message', neighbour, bytes })
   }
 
-  #begins(input: (lookup: number) => MeshInput): void {
+  #startLookup(input: (lookup: number) => MeshInput): void {
     if (this.begun.size - this.done.size >= 60) {
       return
     }
 
     const lookup = this.next++
     this.begun.add(lookup)
-    this.gives(input(lookup))
+    this.dispatch(input(lookup))
   }
 
   #message(neighbour: number): MeshMessage {
@@ -166,7 +171,7 @@ class Mob {
     const key = random.pick(this.keys)
     const bytes = random.chance(0.5)
       ? forgedRecord(key)
-      : recordOf(key, 2, random.chance(0.5), 0).bytes
+      : fakeRecord(key, 2, random.chance(0.5), 0).bytes
     const kind = random.pick([
       'findNode',
       'findValue',
@@ -207,38 +212,39 @@ describe('mesh node among hostile neighbours', () => {
   it('survives random messages from its neighbours', () => {
     let forwarded = 0
     for (let seed = 1; seed <= 40; seed++) {
-      const mob = new Mob(seed)
+      const fuzzer = new Fuzzer(seed)
       try {
         for (let step = 0; step < 400; step++) {
-          mob.does()
+          fuzzer.takeRandomStep()
         }
         // The neighbours stop sending. Let all verifications finish, and then all lookups.
 
-        while (mob.tasks.length > 0) {
-          mob.startVerification()
+        while (fuzzer.tasks.length > 0) {
+          fuzzer.startVerification()
         }
 
-        mob.passes(MESH_LOOKUP_MS + 1)
+        fuzzer.advance(MESH_LOOKUP_MS + 1)
 
-        while (mob.tasks.length > 0) {
-          mob.startVerification()
+        while (fuzzer.tasks.length > 0) {
+          fuzzer.startVerification()
         }
 
-        mob.passes(MESH_LOOKUP_MS + 1)
-        expect(mob.done).toEqual(mob.begun)
-        forwarded += mob.tokens.length
+        fuzzer.advance(MESH_LOOKUP_MS + 1)
+        expect(fuzzer.done).toEqual(fuzzer.begun)
+        forwarded += fuzzer.tokens.length
 
         // The only remaining timers should be those that republish records and request missing
         // links.
-        for (const neighbour of mob.linked) {
-          mob.gives({ kind: 'unlinked', neighbour })
+        for (const neighbour of fuzzer.linked) {
+          fuzzer.dispatch({ kind: 'unlinked', neighbour })
         }
 
-        const atMs = mob.node.wakeAtMs
-        mob.passes(120_000)
-        expect(mob.node.wakeAtMs === undefined || mob.node.wakeAtMs > mob.nowMs, `${atMs}`).toBe(
-          true,
-        )
+        const atMs = fuzzer.node.wakeAtMs
+        fuzzer.advance(120_000)
+        expect(
+          fuzzer.node.wakeAtMs === undefined || fuzzer.node.wakeAtMs > fuzzer.nowMs,
+          `${atMs}`,
+        ).toBe(true)
       } catch (error) {
         throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, {
           cause: error,

@@ -8,20 +8,20 @@ import { encodeMesh, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.t
 import { MESH_BUCKET_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
 import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import { Random } from '../../sim/random.ts'
-import { at } from './small-mesh.ts'
+import { nodeIdFromBits } from './small-mesh.ts'
 
 let node: MeshNode
 let random: Random
 beforeEach(() => {
   random = new Random('links')
-  node = new MeshNode({ self: at(''), random: () => random.unit() })
+  node = new MeshNode({ self: nodeIdFromBits(''), random: () => random.unit() })
 })
 
-const gives = (input: MeshInput, nowMs: number) => node.receive(input, nowMs)
+const dispatch = (input: MeshInput, nowMs: number) => node.receive(input, nowMs)
 function links(neighbour: number, bucket: number, nowMs: number): readonly MeshEffect[] {
   const place = random.bytes(32)
-  place.set(at(`${'0'.repeat(bucket)}1`).subarray(0, 4))
-  return gives({ kind: 'linked', neighbour, node: place, roundTripMs: 50 }, nowMs)
+  place.set(nodeIdFromBits(`${'0'.repeat(bucket)}1`).subarray(0, 4))
+  return dispatch({ kind: 'linked', neighbour, node: place, roundTripMs: 50 }, nowMs)
 }
 function pingIn(effects: readonly MeshEffect[]): {
   readonly neighbour: number
@@ -49,11 +49,11 @@ describe('a full bucket', () => {
     const { neighbour, token } = pingIn(links(NEWCOMER, 0, 1_000))
     expect(neighbour).toBe(4)
     const bytes = encodeMesh({ kind: 'pong', token })
-    expect(gives({ kind: 'message', neighbour: 5, bytes }, 1_010)).toEqual([
+    expect(dispatch({ kind: 'message', neighbour: 5, bytes }, 1_010)).toEqual([
       // Neighbour 5 answered a ping that was sent to neighbour 4.
       { kind: 'drop', reason: 'stale', neighbour: 5 },
     ])
-    expect(gives({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
+    expect(dispatch({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
       { kind: 'spare', neighbour: NEWCOMER },
     ])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
@@ -61,29 +61,31 @@ describe('a full bucket', () => {
 
   it('replaces its least recently seen neighbour if that neighbour does not answer a ping', () => {
     pingIn(links(NEWCOMER, 0, 1_000))
-    expect(gives({ kind: 'wake' }, 999 + MESH_PONG_MS)).toEqual([])
-    expect(gives({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([{ kind: 'spare', neighbour: 4 }])
+    expect(dispatch({ kind: 'wake' }, 999 + MESH_PONG_MS)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([
+      { kind: 'spare', neighbour: 4 },
+    ])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
     const ping = encodeMesh({ kind: 'ping', token: 1 })
-    const [answer] = gives({ kind: 'message', neighbour: NEWCOMER, bytes: ping }, 5_000)
+    const [answer] = dispatch({ kind: 'message', neighbour: NEWCOMER, bytes: ping }, 5_000)
     expect(answer).toMatchObject({ kind: 'send', neighbour: NEWCOMER })
-    expect(gives({ kind: 'message', neighbour: 4, bytes: ping }, 5_000)).toMatchObject([
+    expect(dispatch({ kind: 'message', neighbour: 4, bytes: ping }, 5_000)).toMatchObject([
       { reason: 'unknown-peer' },
     ])
   })
 
   it('accepts the new node immediately if the pinged neighbour leaves in the meantime', () => {
     links(NEWCOMER, 0, 1_000)
-    gives({ kind: 'unlinked', neighbour: 4 }, 1_500)
+    dispatch({ kind: 'unlinked', neighbour: 4 }, 1_500)
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
-    expect(gives({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
   })
 
   it('refuses a second new node while a ping is pending, and evicts no neighbour if the first new node leaves', () => {
     links(NEWCOMER, 0, 1_000)
     expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
-    gives({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
-    expect(gives({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([])
+    dispatch({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
+    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
   })
 })
@@ -94,14 +96,14 @@ describe('missing links', () => {
   it('are reported to the host immediately, and then at most every 30 seconds', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
-    expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([{ kind: 'wanted', buckets: [] }])
+    expect(wanted(dispatch({ kind: 'wake' }, 1_000_000))).toEqual([{ kind: 'wanted', buckets: [] }])
 
     for (const [i, bucket] of [7, 7, 8, 0, 2].entries()) {
       links(10 + i, bucket, 1_000_500)
     }
 
     expect(node.wakeAtMs).toBe(1_000_000 + MESH_REFRESH_MS)
-    expect(wanted(gives({ kind: 'wake' }, 1_000_000 + MESH_REFRESH_MS))).toEqual([
+    expect(wanted(dispatch({ kind: 'wake' }, 1_000_000 + MESH_REFRESH_MS))).toEqual([
       { kind: 'wanted', buckets: [1, 3, 4, 5] },
     ])
   })
@@ -111,10 +113,10 @@ describe('missing links', () => {
       links(i, bucket, 0)
     }
 
-    expect(gives({ kind: 'wake' }, 100_000)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 100_000)).toEqual([])
     expect(node.wakeAtMs).toBeUndefined()
-    gives({ kind: 'unlinked', neighbour: 1 }, 200_000)
+    dispatch({ kind: 'unlinked', neighbour: 1 }, 200_000)
     expect(node.wakeAtMs).toBe(200_000)
-    expect(wanted(gives({ kind: 'wake' }, 200_000))).toMatchObject([{ buckets: [1] }])
+    expect(wanted(dispatch({ kind: 'wake' }, 200_000))).toMatchObject([{ buckets: [1] }])
   })
 })

@@ -7,7 +7,7 @@ import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
 import { Random } from '../../sim/random.ts'
 import { type ExperimentOptions, experiment } from './simulation/experiment.ts'
 import { SCENARIOS } from './simulation/report.ts'
-import { Lives } from './simulation/sessions.ts'
+import { PeerSessions } from './simulation/sessions.ts'
 
 const SMALL = { peers: 1_000, records: 60, lookups: 250, minutes: 4 } as const
 const play = (seed: number | string, scenario: string, over: Partial<ExperimentOptions> = {}) =>
@@ -63,7 +63,7 @@ describe('simulated sessions', () => {
     churn: true,
   }
 
-  const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
+  const lives = new PeerSessions(new Random('lives'), { ...options, peers: 3_000 })
 
   it('maintain a constant population in which a third of the peers stay for over an hour and a fifth are malicious', () => {
     const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length

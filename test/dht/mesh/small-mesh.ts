@@ -20,14 +20,14 @@ import type {
 } from '../../../protocol/dht/mesh/types.ts'
 import { World } from '../../sim/simulator.ts'
 import { expectReleased, type Resources } from '../../support/released.ts'
-import { checks, recordOf } from './simulation/records.ts'
+import { fakeRecord, verifyFakeRecord } from './simulation/records.ts'
 
 export const LINK_MS = 10
 export const VERIFY_MS = 3
 export const FOREVER_MS = Number.POSITIVE_INFINITY
 
 /** Returns a node id that begins with these bits and continues with zeros. */
-export function at(bits: string): Uint8Array {
+export function nodeIdFromBits(bits: string): Uint8Array {
   const node = new Uint8Array(32)
   for (const [bit, digit] of [...bits].entries()) {
     if (digit === '1') {
@@ -38,26 +38,27 @@ export function at(bits: string): Uint8Array {
   return node
 }
 
-export interface Member {
+export interface MeshMember {
   readonly name: string
   readonly machine: MeshNode | undefined
   readonly number: number
-  readonly links: Map<number, Member>
+  readonly links: Map<number, MeshMember>
   /** Messages that a member without a machine received, and their senders. */
-  readonly heard: { readonly from: Member; readonly message: MeshMessage }[]
+  readonly received: { readonly from: MeshMember; readonly message: MeshMessage }[]
   readonly effects: MeshEffect[]
 }
 
 const PENDING_WORK: Resources = [
   { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwarded'] }] },
   { '#router': ['#verifying', { '#pending': ['#sent'] }] },
-  { '#lookups': ['#lookups', '#publishing'] },
+  { '#lookups': ['#lookups', '#republishingCount'] },
 ]
 
-export class MeshNet {
+export class SmallMesh {
   readonly world = new World('mesh net')
   readonly drops = new DropCounts()
-  readonly #members = new Map<string, Member>()
+  readonly #members = new Map<string, MeshMember>()
+  readonly #nodeIds = new Map<MeshMember, Uint8Array>()
 
   constructor() {
     onTestFinished(() => this.#expectReleased())
@@ -65,7 +66,7 @@ export class MeshNet {
 
   /** Lets the remaining requests time out, after which no node may count any work as pending. */
   #expectReleased(): void {
-    this.passes(60_000)
+    this.advance(60_000)
 
     for (const { machine, name } of this.#members.values()) {
       if (machine !== undefined) {
@@ -74,98 +75,99 @@ export class MeshNet {
     }
   }
 
-  joins(name: string, place: Uint8Array, isPlayed = false): Member {
+  addNode(name: string, place: Uint8Array, isScripted = false): MeshMember {
     const random = this.world.random(name)
-    const machine = isPlayed
+    const machine = isScripted
       ? undefined
       : new MeshNode({ self: place, random: () => random.unit() })
     const number = this.#members.size + 1
-    const member: Member = { name, machine, number, links: new Map(), heard: [], effects: [] }
-    this.#places.set(member, place)
+    const member: MeshMember = {
+      name,
+      machine,
+      number,
+      links: new Map(),
+      received: [],
+      effects: [],
+    }
+    this.#nodeIds.set(member, place)
     this.#members.set(name, member)
 
     return member
   }
 
-  readonly #places = new Map<Member, Uint8Array>()
-
-  links(a: Member, b: Member): void {
+  link(a: MeshMember, b: MeshMember): void {
     for (const [one, other] of [
       [a, b],
       [b, a],
     ] as const) {
       one.links.set(other.number, other)
-      this.#gives(one, {
+      this.dispatch(one, {
         kind: 'linked',
         neighbour: other.number,
-        node: this.#places.get(other)!,
+        node: this.#nodeIds.get(other)!,
         roundTripMs: 2 * LINK_MS,
       })
     }
   }
 
-  chain(...members: Member[]): void {
+  chain(...members: MeshMember[]): void {
     members.slice(1).forEach((member, i) => {
-      this.links(members[i]!, member)
+      this.link(members[i]!, member)
     })
   }
 
-  unlinks(a: Member, b: Member): void {
+  unlink(a: MeshMember, b: MeshMember): void {
     a.links.delete(b.number)
     b.links.delete(a.number)
-    this.#gives(a, { kind: 'unlinked', neighbour: b.number })
-    this.#gives(b, { kind: 'unlinked', neighbour: a.number })
+    this.dispatch(a, { kind: 'unlinked', neighbour: b.number })
+    this.dispatch(b, { kind: 'unlinked', neighbour: a.number })
   }
 
   /** Sends a message from a scripted member. */
-  says(from: Member, to: Member, message: MeshMessage | Uint8Array): void {
+  send(from: MeshMember, to: MeshMember, message: MeshMessage | Uint8Array): void {
     const bytes = message instanceof Uint8Array ? message : encodeMesh(message)
-    this.world.after(LINK_MS, () => this.#hears(to, from, bytes))
+    this.world.after(LINK_MS, () => this.#onMessage(to, from, bytes))
   }
 
-  gives(member: Member, input: MeshInput): void {
-    this.#gives(member, input)
-  }
-
-  finds(
-    member: Member,
+  find(
+    member: MeshMember,
     key: Uint8Array,
     wanted: 'value' | 'nodes' | 'providers' = 'value',
   ): number {
     const lookup = member.effects.length + 1_000
-    this.#gives(member, { kind: 'find', lookup, wanted, key })
+    this.dispatch(member, { kind: 'find', lookup, wanted, key })
     return lookup
   }
 
-  puts(member: Member, key: Uint8Array, version = 1, isFinal = true): VerifiedItem {
-    const item = recordOf(key, version, isFinal, FOREVER_MS)
-    this.#gives(member, { kind: 'put', lookup: 1, itemKind: 'record', key, item })
+  put(member: MeshMember, key: Uint8Array, version = 1, isFinal = true): VerifiedItem {
+    const item = fakeRecord(key, version, isFinal, FOREVER_MS)
+    this.dispatch(member, { kind: 'put', lookup: 1, itemKind: 'record', key, item })
     return item
   }
 
-  passes(ms: number): this {
+  advance(ms: number): this {
     this.world.runs(ms)
     return this
   }
 
-  result(member: Member): LookupResult | undefined {
+  result(member: MeshMember): LookupResult | undefined {
     const done = member.effects.filter((effect) => effect.kind === 'done')
     return done.at(-1)?.result
   }
 
-  asked(member: Member): { readonly from: Member; readonly ask: MeshRequest }[] {
-    return member.heard.flatMap(({ from, message }) =>
-      isRequest(message) ? [{ from, ask: message }] : [],
+  requestsTo(member: MeshMember): { readonly from: MeshMember; readonly request: MeshRequest }[] {
+    return member.received.flatMap(({ from, message }) =>
+      isRequest(message) ? [{ from, request: message }] : [],
     )
   }
 
-  #hears(to: Member, from: Member, bytes: Uint8Array): void {
+  #onMessage(to: MeshMember, from: MeshMember, bytes: Uint8Array): void {
     if (!to.links.has(from.number)) {
       return
     }
 
     if (to.machine !== undefined) {
-      return this.#gives(to, { kind: 'message', neighbour: from.number, bytes })
+      return this.dispatch(to, { kind: 'message', neighbour: from.number, bytes })
     }
 
     const message = tryDecodeMesh(bytes)
@@ -173,10 +175,10 @@ export class MeshNet {
       throw new Error(`${from.name} sent a message that cannot be decoded`)
     }
 
-    to.heard.push({ from, message })
+    to.received.push({ from, message })
   }
 
-  #gives(member: Member, input: MeshInput): void {
+  dispatch(member: MeshMember, input: MeshInput): void {
     const { machine } = member
     if (machine === undefined) {
       return
@@ -191,13 +193,13 @@ export class MeshNet {
           throw new Error(`${member.name} sends to an unknown neighbour`)
         }
 
-        this.world.after(LINK_MS, () => this.#hears(to, member, effect.bytes))
+        this.world.after(LINK_MS, () => this.#onMessage(to, member, effect.bytes))
       }
 
       if (effect.kind === 'verify') {
-        const item = checks(effect.key, effect.bytes, FOREVER_MS)
+        const item = verifyFakeRecord(effect.key, effect.bytes, FOREVER_MS)
         this.world.after(VERIFY_MS, () =>
-          this.#gives(member, { kind: 'verified', task: effect.task, item }),
+          this.dispatch(member, { kind: 'verified', task: effect.task, item }),
         )
       }
 
@@ -206,10 +208,10 @@ export class MeshNet {
       }
     }
 
-    this.#rearms(member)
+    this.#setAlarm(member)
   }
 
-  #rearms(member: Member): void {
+  #setAlarm(member: MeshMember): void {
     const atMs = member.machine?.wakeAtMs
     if (atMs === undefined) {
       return
@@ -218,23 +220,29 @@ export class MeshNet {
     this.world.at(atMs, () => {
       const dueMs = member.machine?.wakeAtMs
       if (dueMs !== undefined && dueMs <= this.world.nowMs) {
-        this.#gives(member, { kind: 'wake' })
+        this.dispatch(member, { kind: 'wake' })
       }
     })
   }
 }
 
-export const KEY = at('1111111111111111')
+export const KEY = nodeIdFromBits('1111111111111111')
 
 /** Returns a chain of linked nodes, in which each node is nearer to `KEY` than the previous one. */
-export function chainOf(net: MeshNet, count: number): Member[] {
-  const members = Array.from({ length: count }, (_, i) => net.joins(`node ${i}`, at('1'.repeat(i))))
+export function createChain(net: SmallMesh, count: number): MeshMember[] {
+  const members = Array.from({ length: count }, (_, i) =>
+    net.addNode(`node ${i}`, nodeIdFromBits('1'.repeat(i))),
+  )
   net.chain(...members)
   return members
 }
 
 /** Answers the last request that a scripted member received. */
-export function answers(net: MeshNet, member: Member, answer: (token: number) => MeshAnswer): void {
-  const { from, ask } = net.asked(member).at(-1)!
-  net.says(member, from, answer(ask.token))
+export function answerLastRequest(
+  net: SmallMesh,
+  member: MeshMember,
+  answer: (token: number) => MeshAnswer,
+): void {
+  const { from, request } = net.requestsTo(member).at(-1)!
+  net.send(member, from, answer(request.token))
 }

@@ -25,7 +25,7 @@ it('pauses the expiry sweep when the store fails, and retries later', () => {
   })
 
   const record = valueRecord(keyOf('the key', ROOT), { ttlSeconds: 60 })
-  world.ask(ROOT, { kind: 'put', record, owner: peerOf(1) })
+  world.execute(ROOT, { kind: 'put', record, owner: peerOf(1) })
   world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
   world.wake()
 

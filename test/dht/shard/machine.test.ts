@@ -35,7 +35,7 @@ function reasonOf(answer: ShardAnswer | undefined): string | undefined {
 
 function shard(config: ConstructorParameters<typeof World>[0] = {}) {
   const world = new World(config)
-  const ask = (...requests: Parameters<World['ask']>[1][]) => world.ask(ROOT, ...requests)
+  const ask = (...requests: Parameters<World['ask']>[1][]) => world.execute(ROOT, ...requests)
   const one = (request: Parameters<World['ask']>[1]) => reasonOf(ask(request)[0])
 
   return { world, ask, one }
@@ -177,7 +177,7 @@ describe('a shard with providers', () => {
     peer: number,
     terms: { ttlSeconds?: number; region?: string } = {},
   ) =>
-    world.ask(ROOT, {
+    world.execute(ROOT, {
       kind: 'provide',
       head: headOf(peerOf(peer), { createdMs: world.nowMs, ...terms }),
       keys: providedOf([key]),
@@ -232,20 +232,20 @@ describe('an overloaded shard', () => {
   it('splits after sustained load, but not after a burst', () => {
     const { world } = shard({ DHT_SPLIT_PER_SECOND: 10 })
     for (let call = 0; call < 500; call++) {
-      world.ask(ROOT, get())
+      world.execute(ROOT, get())
     }
 
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
 
     // Setting the clock back does not cause a split either.
     world.nowMs -= 3_600_000
-    world.ask(ROOT, get())
+    world.execute(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
 
     for (let second = 0; second < 180; second++) {
       world.nowMs += 1_000
       for (let call = 0; call < 12; call++) {
-        world.ask(ROOT, get())
+        world.execute(ROOT, get())
       }
     }
 
@@ -259,19 +259,19 @@ describe('an overloaded shard', () => {
     const asked: (string | undefined)[] = []
 
     for (let each = 0; each < 40; each++) {
-      asked.push(reasonOf(caller.ask(put(valueRecord(keyOf(each, deep)), peerOf(1)))))
+      asked.push(reasonOf(caller.execute(put(valueRecord(keyOf(each, deep)), peerOf(1)))))
     }
 
     expect(caller.leaves.leafOf(keyOf(0, deep))).toBe(deep)
     expect(asked[0]).toBe('stored')
-    expect(caller.ask(put(valueRecord(keyOf('one more', deep))))).toEqual({
+    expect(caller.execute(put(valueRecord(keyOf('one more', deep))))).toEqual({
       kind: 'refused',
       reason: 'busy',
       retryAfterMs: SHARD_FULL_RETRY_MS,
     })
 
     for (const [each, reason] of asked.entries()) {
-      expect(reasonOf(caller.ask(get('value', keyOf(each, deep))))).toBe(
+      expect(reasonOf(caller.execute(get('value', keyOf(each, deep))))).toBe(
         reason === 'stored' ? 'record' : 'nothing',
       )
     }
@@ -280,7 +280,7 @@ describe('an overloaded shard', () => {
 
 function fill(world: World, prefix: string): void {
   for (let each = 0; world.machine(prefix).stats(world.nowMs).isLeaf; each++) {
-    world.ask(
+    world.execute(
       prefix,
       put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)),
     )
@@ -292,18 +292,18 @@ describe('a shard split', () => {
 
   it('makes the shard answer `moved`, while its children serve its records', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
-    world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
+    world.execute(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
-    expect(world.ask(ROOT, get())).toEqual([moved])
-    expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
-    expect(reasonOf(world.ask('00001', get('signed', keyOf('x', '00001')))[0])).toBe('nothing')
+    expect(world.execute(ROOT, get())).toEqual([moved])
+    expect(reasonOf(world.execute('00000', get())[0])).toBe('record')
+    expect(reasonOf(world.execute('00001', get('signed', keyOf('x', '00001')))[0])).toBe('nothing')
   })
 
   it('must happen before child shards serve requests, so until then they redirect callers to the parent', () => {
     const world = new World()
     const elsewhere = { kind: 'moved', prefix: ROOT, version: 0, leaves: [ROOT] }
-    expect(world.ask('00000', put(valueRecord(key)))).toEqual([elsewhere])
-    expect(world.ask('0000000', get())).toEqual([elsewhere])
+    expect(world.execute('00000', put(valueRecord(key)))).toEqual([elsewhere])
+    expect(world.execute('0000000', get())).toEqual([elsewhere])
     expect(world.machine('0000000').stats(world.nowMs).bytes).toBe(0)
   })
 
@@ -311,38 +311,44 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     const stale = new Caller(world)
     fill(world, ROOT)
-    stale.ask(get())
+    stale.execute(get())
 
     for (const prefix of ['00000', '000000', '0000000']) {
       fill(world, prefix)
     }
 
     const fresh = new Caller(world)
-    fresh.ask(get())
+    fresh.execute(get())
     expect(fresh.leaves.below(ROOT)).toEqual(['00000000', '00000001', '0000001', '000001', '00001'])
     expect(fresh.mostMoves).toBe(1)
-    stale.ask(get())
+    stale.execute(get())
     expect(stale.mostMoves).toBe(1)
-    stale.ask(get('signed', keyOf('elsewhere', '0000001')))
+    stale.execute(get('signed', keyOf('elsewhere', '0000001')))
     expect(stale.mostMoves).toBeLessThanOrEqual(2)
-    expect(world.ask(ROOT, get())).toMatchObject([{ version: 4 }])
+    expect(world.execute(ROOT, get())).toMatchObject([{ version: 4 }])
   })
 
   it("lets a child's newer record hide the parent's older one, even after the newer record has expired", () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
-    world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, sequence: 5, ttlSeconds: 86_400 })))
+    world.execute(
+      ROOT,
+      put(signedOf(key, { createdMs: world.nowMs, sequence: 5, ttlSeconds: 86_400 })),
+    )
     fill(world, ROOT)
     const older = signedOf(key, { createdMs: world.nowMs, sequence: 4 })
-    expect(reasonOf(world.ask('00000', put(older))[0])).toBe('stale')
-    world.ask('00000', put(signedOf(key, { createdMs: world.nowMs, sequence: 6, ttlSeconds: 60 })))
+    expect(reasonOf(world.execute('00000', put(older))[0])).toBe('stale')
+    world.execute(
+      '00000',
+      put(signedOf(key, { createdMs: world.nowMs, sequence: 6, ttlSeconds: 60 })),
+    )
 
     for (const ms of [61_000, SHARD_SWEEP_REST_MS, 2 * HOUR_MS]) {
       world.nowMs += ms
       world.wake()
-      expect(reasonOf(world.ask('00000', get())[0])).toBe('nothing')
+      expect(reasonOf(world.execute('00000', get())[0])).toBe('nothing')
     }
 
-    expect(reasonOf(world.ask('00000', put(older))[0])).toBe('expired')
+    expect(reasonOf(world.execute('00000', put(older))[0])).toBe('expired')
   })
 
   it('redirects a write that was waiting for the parent shard when the child shard split', () => {
@@ -369,28 +375,28 @@ describe('a shard split', () => {
     const low = signedOf(key, { createdMs: world.nowMs, sequence: 3 })
     world.settle()
     expect(held.answers).toMatchObject([{ kind: 'moved', prefix: child }])
-    expect(reasonOf(world.ask('000000', put(low))[0])).toBe('stored')
-    expect(reasonOf(world.ask('000000', get())[0])).toBe('record')
+    expect(reasonOf(world.execute('000000', put(low))[0])).toBe('stored')
+    expect(reasonOf(world.execute('000000', get())[0])).toBe('record')
   })
 
   it('is complete once the parent has no records left, after which the child stops querying the parent', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
-    world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
+    world.execute(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     fill(world, ROOT)
-    world.ask('00000', put(valueRecord(key, { ttlSeconds: 604_800 })))
+    world.execute('00000', put(valueRecord(key, { ttlSeconds: 604_800 })))
     world.nowMs += 25 * HOUR_MS
     world.wake()
     world.nowMs += 25 * HOUR_MS
     world.wake()
-    world.ask('00000', get())
+    world.execute('00000', get())
     expect(world.call('00000', [get()]).answers).toEqual([{ kind: 'nothing' }])
-    world.die('00000')
+    world.crash('00000')
     expect(world.call('00000', [get('value')]).answers).toMatchObject([{ kind: 'record' }])
   })
 
   it('does not miss records that arrive during a sweep', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
-    world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
+    world.execute(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
 
     // The sweep reads its first page, which is empty. The records then arrive before the sweep
@@ -403,7 +409,7 @@ describe('a shard split', () => {
     // Read twice, because the parent's first answer also says whether it has any records left, and
     // the child acts on that only from the second read.
     for (const _ of [1, 2]) {
-      expect(reasonOf(new Caller(world).ask(first))).toBe('record')
+      expect(reasonOf(new Caller(world).execute(first))).toBe('record')
     }
   })
 
@@ -420,20 +426,20 @@ describe('a shard split', () => {
     }
 
     const next = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
-    expect(next.ask(ROOT, get())).toEqual([moved])
-    next.ask('00000', get())
-    expect(next.ask(ROOT, get())).toMatchObject([{ version: 2 }])
+    expect(next.execute(ROOT, get())).toEqual([moved])
+    next.execute('00000', get())
+    expect(next.execute(ROOT, get())).toMatchObject([{ version: 2 }])
   })
 })
 
 describe('child shard whose parent does not answer', () => {
   it('answers `busy` only until its parent responds again', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
-    world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
+    world.execute(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
     const call = world.call('00000', [get()])
     world.step()
-    world.die(ROOT)
+    world.crash(ROOT)
     world.settle()
 
     if (call.answers !== 'lost' && call.answers?.[0]?.kind === 'refused') {
@@ -442,7 +448,7 @@ describe('child shard whose parent does not answer', () => {
       ])
     }
 
-    expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
+    expect(reasonOf(world.execute('00000', get())[0])).toBe('record')
   })
 
   it('queues a limited number of requests while it waits for its parent', () => {

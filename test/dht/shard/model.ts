@@ -9,7 +9,7 @@ import type {
   StoredRecord,
 } from '../../../protocol/dht/types.ts'
 
-interface Kept {
+interface ModelRecord {
   readonly record: StoredRecord
   readonly expiresAtMs: number
 }
@@ -29,12 +29,12 @@ function lastsLonger(nextMs: number, thereMs: number, nowMs: number): boolean {
 }
 
 /** Returns the bytes of a record between its timestamps and its signature. */
-function saidIn({ bytes }: StoredRecord): string {
+function recordContent({ bytes }: StoredRecord): string {
   return text(bytes.subarray(28, bytes.length - 3_309))
 }
 
 export class Model {
-  readonly #accepted = new Map<string, Kept>()
+  readonly #accepted = new Map<string, ModelRecord>()
   readonly #providers = new Map<string, Map<string, Provider>>()
 
   get(key: Uint8Array, of: 'signed' | 'value', nowMs: number): ShardAnswer {
@@ -133,7 +133,7 @@ export class Model {
     return known
   }
 
-  #live(place: string, nowMs: number): Kept | undefined {
+  #live(place: string, nowMs: number): ModelRecord | undefined {
     const accepted = this.#accepted.get(place)
     return accepted !== undefined && accepted.expiresAtMs > nowMs ? accepted : undefined
   }
@@ -148,7 +148,7 @@ export class Model {
     return Math.min(from + record.ttlSeconds * 1_000, most)
   }
 
-  #compare(next: StoredRecord, end: number, { record, expiresAtMs }: Kept, nowMs: number) {
+  #compare(next: StoredRecord, end: number, { record, expiresAtMs }: ModelRecord, nowMs: number) {
     const refresh = lastsLonger(end, expiresAtMs, nowMs) ? 'write' : 'leave'
     if (next.kind === 'value' || record.kind === 'value') {
       return refresh
@@ -162,7 +162,7 @@ export class Model {
     const isGreater = text(next.digest) > text(record.digest)
 
     if (next.kind !== 'ipns') {
-      if (saidIn(next) === saidIn(record)) {
+      if (recordContent(next) === recordContent(record)) {
         return refresh
       }
 

@@ -76,33 +76,33 @@ const REQUEST = fc.oneof(
   { weight: 2, arbitrary: fc.record({ do: fc.constant('providers' as const), key }) },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('closest' as const), key }) },
 )
-type Wish = typeof REQUEST extends fc.Arbitrary<infer T> ? T : never
+type RequestPlan = typeof REQUEST extends fc.Arbitrary<infer T> ? T : never
 
-function requestOf(wish: Wish, nowMs: number): ShardRequest {
-  const { key } = wish
-  switch (wish.do) {
+function buildRequest(plan: RequestPlan, nowMs: number): ShardRequest {
+  const { key } = plan
+  switch (plan.do) {
     case 'value':
-      return { kind: 'put', record: valueRecord(key, wish), owner: PEERS[0] }
+      return { kind: 'put', record: valueRecord(key, plan), owner: PEERS[0] }
 
     case 'signed':
       return {
         kind: 'put',
-        record: signedOf(key, { ...wish, createdMs: nowMs - wish.ageMs }),
+        record: signedOf(key, { ...plan, createdMs: nowMs - plan.ageMs }),
         owner: PEERS[1],
       }
 
     case 'ipns': {
-      const record = ipnsOf(key, wish.sequence, nowMs + wish.ttlSeconds * 1_000, wish.says)
+      const record = ipnsOf(key, plan.sequence, nowMs + plan.ttlSeconds * 1_000, plan.says)
       return { kind: 'put', record, owner: undefined }
     }
 
     case 'provide': {
-      const head = headOf(wish.peer, { createdMs: nowMs - wish.ageMs, ttlSeconds: wish.ttlSeconds })
+      const head = headOf(plan.peer, { createdMs: nowMs - plan.ageMs, ttlSeconds: plan.ttlSeconds })
       return { kind: 'provide', head, keys: providedOf([key]) }
     }
 
     case 'get':
-      return { kind: 'get', key, of: wish.of }
+      return { kind: 'get', key, of: plan.of }
 
     case 'providers':
       return { kind: 'providers', key, limit: 64, near: '' }
@@ -116,7 +116,7 @@ const waits = fc.constantFrom(1_000, 60_000, 450_000, 2_000_000, HOUR_MS, 25 * H
 const STEP = fc.oneof(
   {
     weight: 12,
-    arbitrary: fc.record({ kind: fc.constant('ask' as const), wish: REQUEST, caller: fc.nat(2) }),
+    arbitrary: fc.record({ kind: fc.constant('ask' as const), plan: REQUEST, caller: fc.nat(2) }),
   },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('waits' as const), ms: waits }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('wakes' as const) }) },
@@ -147,14 +147,14 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
         } else if (step.kind === 'wakes') {
           world.wake()
         } else if (step.kind === 'dies') {
-          world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
+          world.crash(world.prefixes[step.which % world.prefixes.length] ?? '')
         } else {
           const caller = callers[step.caller] ?? new Caller(world)
-          const request = requestOf(step.wish, world.nowMs)
-          const answer = caller.ask(request)
+          const request = buildRequest(step.plan, world.nowMs)
+          const answer = caller.execute(request)
           agrees(answer, request, {
             model,
-            leaf: caller.leaves.leafOf(step.wish.key),
+            leaf: caller.leaves.leafOf(step.plan.key),
             nowMs: world.nowMs,
           })
         }
@@ -169,7 +169,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
 
         for (const each of KEYS) {
           for (const request of questionsOf(each)) {
-            const answer = callers[0]?.ask(request) as ShardAnswer
+            const answer = callers[0]?.execute(request) as ShardAnswer
             agrees(answer, request, {
               model,
               leaf: callers[0]?.leaves.leafOf(each) ?? '',
@@ -190,7 +190,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
 /** No shard may still count a request as waiting for its parent. */
 function expectNothingHeld(world: World): void {
   for (const prefix of world.prefixes) {
-    expectReleased(world.machine(prefix), ['#held', '#heldRequests'], `shard ${prefix}`)
+    expectReleased(world.machine(prefix), ['#pendingCalls', '#heldRequests'], `shard ${prefix}`)
   }
 }
 
@@ -200,13 +200,17 @@ const questionsOf = (key: Uint8Array): ShardRequest[] => [
   { kind: 'providers', key, limit: 64, near: '' },
 ]
 
-interface Seen {
+interface Observation {
   readonly model: Model
   readonly leaf: string
   readonly nowMs: number
 }
 
-function agrees(answer: ShardAnswer, request: ShardRequest, { model, leaf, nowMs }: Seen): void {
+function agrees(
+  answer: ShardAnswer,
+  request: ShardRequest,
+  { model, leaf, nowMs }: Observation,
+): void {
   switch (request.kind) {
     case 'get':
       return same(answer, model.get(request.key, request.of ?? 'signed', nowMs))
@@ -282,7 +286,7 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
         if (step.kind === 'step') {
           world.step(step.which)
         } else if (step.kind === 'dies') {
-          world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
+          world.crash(world.prefixes[step.which % world.prefixes.length] ?? '')
         } else {
           asked.begin(step.key, step.kind === 'put' ? step.sequence : undefined)
         }
@@ -294,7 +298,7 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
       asked.look()
 
       for (const each of KEYS) {
-        const answer = new Caller(world).ask({ kind: 'get', key: each, of: 'signed' })
+        const answer = new Caller(world).execute({ kind: 'get', key: each, of: 'signed' })
         expect(sequenceIn(answer)).toBeGreaterThanOrEqual(asked.acknowledged(each))
       }
 

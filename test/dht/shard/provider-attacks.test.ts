@@ -20,13 +20,16 @@ function provide(world: World, peers: readonly Uint8Array[]) {
 
   return peers.map(
     (peer) =>
-      world.ask(ROOT, { kind: 'provide', head: headOf(peer, terms), keys: providedOf([key]) })[0]
-        ?.kind,
+      world.execute(ROOT, {
+        kind: 'provide',
+        head: headOf(peer, terms),
+        keys: providedOf([key]),
+      })[0]?.kind,
   )
 }
 
 function find(world: World, limit: number) {
-  const [answer] = world.ask(ROOT, { kind: 'providers', key, limit, near: 'weur' })
+  const [answer] = world.execute(ROOT, { kind: 'providers', key, limit, near: 'weur' })
   const all = answer?.kind === 'providers' ? answer.providers.map(({ peer }) => peer.join()) : []
   return { all, honest: HONEST.filter((peer) => all.includes(peer.join())) }
 }

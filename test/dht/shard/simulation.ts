@@ -28,7 +28,7 @@ export interface Call {
 type Input = ShardInput<Call, (answer: ParentAnswer | undefined) => void>
 type Effect = ShardEffect<Call, (answer: ParentAnswer | undefined) => void>
 
-interface Life {
+interface ShardInstance {
   readonly machine: ShardMachine<Call, (answer: ParentAnswer | undefined) => void>
   readonly calls: Set<Call>
   readonly children: Set<(answer: ParentAnswer | undefined) => void>
@@ -44,9 +44,9 @@ export type Disks = (prefix: string) => ShardStore
 export function memoryDisks(): Disks {
   const tables = new Map<string, ShardTables>()
   return (prefix) => {
-    const kept = tables.get(prefix) ?? new ShardTables()
-    tables.set(prefix, kept)
-    return new MemoryShardStore(kept)
+    const shardTables = tables.get(prefix) ?? new ShardTables()
+    tables.set(prefix, shardTables)
+    return new MemoryShardStore(shardTables)
   }
 }
 
@@ -54,9 +54,9 @@ export class World {
   nowMs = 1_764_000_000_000
   readonly config: ShardConfig
   readonly #disks: Disks
-  readonly #lives = new Map<string, Life>()
+  readonly #instances = new Map<string, ShardInstance>()
   /** Calls between shards that have not been delivered yet. */
-  readonly #underWay: (() => void)[] = []
+  readonly #undelivered: (() => void)[] = []
   readonly storeFailures: unknown[] = []
 
   constructor(config: Partial<ShardConfig> = {}, disks = memoryDisks()) {
@@ -67,25 +67,25 @@ export class World {
 
   /** Shards that are in memory. */
   get prefixes(): string[] {
-    return [...this.#lives.keys()]
+    return [...this.#instances.keys()]
   }
 
   machine(prefix: string) {
-    return this.#life(prefix).machine
+    return this.#getInstance(prefix).machine
   }
 
   get underWay(): number {
-    return this.#underWay.length
+    return this.#undelivered.length
   }
 
   /** Delivers one of the calls between shards. */
   step(which = 0): void {
-    const [next] = this.#underWay.splice(which % Math.max(1, this.#underWay.length), 1)
+    const [next] = this.#undelivered.splice(which % Math.max(1, this.#undelivered.length), 1)
     next?.()
   }
 
   settle(): void {
-    for (let steps = 0; this.#underWay.length > 0; steps++) {
+    for (let steps = 0; this.#undelivered.length > 0; steps++) {
       if (steps > 10_000) {
         throw new Error('the shards are still calling each other after 10,000 steps')
       }
@@ -96,14 +96,14 @@ export class World {
 
   call(prefix: string, requests: readonly ShardRequest[]): Call {
     const call: Call = { requests, answers: undefined }
-    const life = this.#life(prefix)
-    life.calls.add(call)
+    const instance = this.#getInstance(prefix)
+    instance.calls.add(call)
     this.#receive(prefix, { kind: 'requests', origin: call, requests })
 
     return call
   }
 
-  ask(prefix: string, ...requests: readonly ShardRequest[]): readonly ShardAnswer[] {
+  execute(prefix: string, ...requests: readonly ShardRequest[]): readonly ShardAnswer[] {
     const call = this.call(prefix, requests)
     this.settle()
 
@@ -114,21 +114,21 @@ export class World {
     return call.answers
   }
 
-  die(prefix: string): void {
-    const life = this.#lives.get(prefix)
-    if (life === undefined) {
+  crash(prefix: string): void {
+    const instance = this.#instances.get(prefix)
+    if (instance === undefined) {
       return
     }
 
-    life.isOver = true
-    this.#lives.delete(prefix)
+    instance.isOver = true
+    this.#instances.delete(prefix)
 
-    for (const call of life.calls) {
+    for (const call of instance.calls) {
       call.answers ??= 'lost'
     }
 
-    for (const child of life.children) {
-      this.#underWay.push(() => child(undefined))
+    for (const child of instance.children) {
+      this.#undelivered.push(() => child(undefined))
     }
   }
 
@@ -144,56 +144,56 @@ export class World {
     }
   }
 
-  #life(prefix: string): Life {
-    const known = this.#lives.get(prefix)
+  #getInstance(prefix: string): ShardInstance {
+    const known = this.#instances.get(prefix)
     if (known !== undefined) {
       return known
     }
 
-    const machine: Life['machine'] = new ShardMachine(
+    const machine: ShardInstance['machine'] = new ShardMachine(
       prefix,
       this.#disks(prefix),
       this.config,
       seeded(1),
     )
 
-    const made = { machine, calls: new Set<Call>(), children: new Set<never>(), isOver: false }
-    this.#lives.set(prefix, made)
-    return made
+    const created = { machine, calls: new Set<Call>(), children: new Set<never>(), isOver: false }
+    this.#instances.set(prefix, created)
+    return created
   }
 
   #receive(prefix: string, input: Input): void {
-    const life = this.#life(prefix)
-    for (const effect of life.machine.receive(input, this.nowMs)) {
-      this.#perform(life, prefix, effect)
+    const instance = this.#getInstance(prefix)
+    for (const effect of instance.machine.receive(input, this.nowMs)) {
+      this.#perform(instance, prefix, effect)
     }
   }
 
-  #perform(life: Life, prefix: string, effect: Effect): void {
+  #perform(instance: ShardInstance, prefix: string, effect: Effect): void {
     switch (effect.kind) {
       case 'answer':
         effect.to.answers = effect.answers
-        life.calls.delete(effect.to)
+        instance.calls.delete(effect.to)
         return
 
       case 'answerChild':
-        life.children.delete(effect.to)
-        this.#underWay.push(() => effect.to(effect.answer))
+        instance.children.delete(effect.to)
+        this.#undelivered.push(() => effect.to(effect.answer))
         return
 
       case 'queryParent': {
-        const back = (answer: ParentAnswer | undefined) => {
-          if (!life.isOver) {
+        const reply = (answer: ParentAnswer | undefined) => {
+          if (!instance.isOver) {
             this.#receive(prefix, { kind: 'parentAnswered', token: effect.token, answer })
           }
         }
 
-        this.#underWay.push(() => {
-          const parent = this.#life(effect.parent)
-          parent.children.add(back)
+        this.#undelivered.push(() => {
+          const parent = this.#getInstance(effect.parent)
+          parent.children.add(reply)
           this.#receive(effect.parent, {
             kind: 'childLookups',
-            child: back,
+            child: reply,
             lookups: effect.lookups,
           })
         })
@@ -201,9 +201,9 @@ export class World {
       }
 
       case 'reportSplit':
-        this.#underWay.push(() => {
+        this.#undelivered.push(() => {
           this.#receive(effect.parent, { kind: 'childSplit', prefixes: effect.prefixes })
-          if (!life.isOver) {
+          if (!instance.isOver) {
             this.#receive(prefix, { kind: 'splitReported', prefixes: effect.prefixes, ok: true })
           }
         })
@@ -216,7 +216,7 @@ export class World {
   }
 }
 
-export function keyIn(request: ShardRequest): Uint8Array {
+export function requestKey(request: ShardRequest): Uint8Array {
   if (request.kind === 'put') {
     return request.record.key
   }
@@ -239,11 +239,11 @@ export class Caller {
     this.#world = world
   }
 
-  ask(request: ShardRequest): ShardAnswer {
+  execute(request: ShardRequest): ShardAnswer {
     for (let moves = 0; moves <= 32; moves++) {
       this.mostMoves = Math.max(this.mostMoves, moves)
-      const leaf = this.leaves.leafOf(keyIn(request))
-      const [answer] = this.#world.ask(leaf, request)
+      const leaf = this.leaves.leafOf(requestKey(request))
+      const [answer] = this.#world.execute(leaf, request)
       if (answer === undefined) {
         throw new Error('the shard returned no answer')
       }

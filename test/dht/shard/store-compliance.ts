@@ -12,13 +12,13 @@ import type {
 import { SLOTS } from '../../../protocol/dht/shard/types.ts'
 import { keyOf, noise, peerOf } from '../sample-records.ts'
 
-export interface Shelf {
+export interface StoreFixture {
   readonly store: ShardStore
   /** Returns a store over the same data, as after a restart. */
   again(): ShardStore
 }
 
-export type OnShelf = (test: (shelf: Shelf) => void) => void | Promise<void>
+export type WithStore = (test: (fixture: StoreFixture) => void) => void | Promise<void>
 
 const NOW_MS = 1_764_000_000_000
 
@@ -86,7 +86,7 @@ function round(store: ShardStore, rows: number, nowMs: number) {
   return all
 }
 
-type Tests = Readonly<Record<string, (shelf: Shelf) => void>>
+type Tests = Readonly<Record<string, (fixture: StoreFixture) => void>>
 
 const TESTS: Tests = {
   'starts empty, and is not created by reads': ({ store, again }) => {
@@ -308,10 +308,10 @@ const TESTS: Tests = {
   },
 }
 
-export function shardStoreCompliance(name: string, onShelf: OnShelf): void {
+export function shardStoreCompliance(name: string, withStore: WithStore): void {
   describe(`shard store: ${name}`, () => {
     for (const [what, test] of Object.entries(TESTS)) {
-      it(what, () => onShelf(test))
+      it(what, () => withStore(test))
     }
   })
 }

@@ -44,7 +44,7 @@ function parseFilters(c: EdgeContext): Filters {
   return { addresses: list('filter-addrs'), protocols: list('filter-protocols') }
 }
 
-/** Returns the peer with the addresses that pass the filters, or undefined if it is filtered out. */
+/** Returns the peer with only its wanted addresses, or undefined if it is filtered out. */
 function applyFilters(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
   const { Addrs, Protocols } = peer
   const wantsProtocol =

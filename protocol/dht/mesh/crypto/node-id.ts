@@ -62,7 +62,7 @@ export async function nodePuzzle(
   return { challenge, binding: peer, bits, puzzles: 1 }
 }
 
-/** Derives the node id without verifying the claim. Use `verifyNodeClaim` for other peers' claims. */
+/** Derives the node id from a trusted claim. Use `verifyNodeClaim` for other peers' claims. */
 export function nodeId(
   hash: Hash,
   peer: Uint8Array,

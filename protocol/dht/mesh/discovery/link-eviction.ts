@@ -1,3 +1,5 @@
+// Chooses which link of the mesh to give up when the connection pool is full.
+
 import { compareDistance, sharedBits } from '../../key-space.ts'
 
 export interface LinkedNode<P> {

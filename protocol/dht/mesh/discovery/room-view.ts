@@ -1,3 +1,5 @@
+// A node's view of one discovery room: who is in it, and whom the node should connect to.
+
 import { compareDistance, hasPrefix } from '../../key-space.ts'
 
 /**

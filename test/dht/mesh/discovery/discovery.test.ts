@@ -16,9 +16,9 @@ import {
   DISCOVERY_SPREAD_MS,
   neighbourhoodRoom,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import { emptyOf, MESH, MeetingWorld, type Node } from './simulation.ts'
+import { DiscoveryWorld, emptyBuckets, MESH, type Node } from './simulation.ts'
 
-const nearestOf = (node: Node, world: MeetingWorld) =>
+const nearestOf = (node: Node, world: DiscoveryWorld) =>
   [...world.nodes.values()]
     .filter((other) => other !== node)
     .sort((a, b) => compareDistance(a.place, b.place, node.place))
@@ -50,8 +50,8 @@ describe('mesh rooms', () => {
 
 describe('a few mesh nodes', () => {
   it('share one room, and link to their closest nodes', () => {
-    const world = new MeetingWorld(1, 0)
-    const nodes = Array.from({ length: 12 }, () => world.arrives())
+    const world = new DiscoveryWorld(1, 0)
+    const nodes = Array.from({ length: 12 }, () => world.addNode())
     world.runs(60_000)
     expect(world.residents('')).toBe(12)
 
@@ -63,12 +63,12 @@ describe('a few mesh nodes', () => {
   })
 
   it('wait before they retry a node to which a link has failed', () => {
-    const world = new MeetingWorld(2, 0)
-    const [one] = Array.from({ length: 3 }, (_, i) => world.arrives(placed(i))) as [Node]
+    const world = new DiscoveryWorld(2, 0)
+    const [one] = Array.from({ length: 3 }, (_, i) => world.addNode(placed(i))) as [Node]
     const asked: string[] = []
     world.runs(10_000)
-    const receive = one.meeting.receive.bind(one.meeting)
-    one.meeting.receive = (input, nowMs) => {
+    const receive = one.discovery.receive.bind(one.discovery)
+    one.discovery.receive = (input, nowMs) => {
       const effects = receive(input, nowMs)
       for (const effect of effects) {
         if (effect.kind === 'connect') {
@@ -81,7 +81,7 @@ describe('a few mesh nodes', () => {
 
     // This node does not exist, so it never answers.
     const ghost = { peer: 'ghost', node: placed(0, 1), isMarker: false }
-    world.gives(one, { kind: 'seen', room: '', member: ghost })
+    world.dispatch(one, { kind: 'seen', room: '', member: ghost })
     world.runs(DEFAULTS.connectTimeoutMs + RETRY_MS)
     expect(asked).toEqual(['ghost'])
     world.runs(RETRY_MS + 5_000)
@@ -89,10 +89,10 @@ describe('a few mesh nodes', () => {
   })
 
   it('let a newly joined node initiate its links', () => {
-    const world = new MeetingWorld(3, 0)
-    const one = world.arrives()
+    const world = new DiscoveryWorld(3, 0)
+    const one = world.addNode()
     world.runs(1_000)
-    const other = world.arrives()
+    const other = world.addNode()
     world.runs(1_000)
     expect([one.making.size, other.making.size]).toEqual([0, 1])
   })
@@ -100,10 +100,10 @@ describe('a few mesh nodes', () => {
 
 describe('many mesh nodes', () => {
   const PEERS = 300
-  const world = new MeetingWorld(4)
+  const world = new DiscoveryWorld(4)
 
   for (let i = 0; i < PEERS; i++) {
-    world.arrives()
+    world.addNode()
     if (i % 10 === 0) {
       world.runs(1_000)
     }
@@ -113,8 +113,8 @@ describe('many mesh nodes', () => {
   const nodes = [...world.nodes.values()]
 
   it('each join a neighbourhood that matches the prefix of their node id and is within the size limit', () => {
-    for (const { meeting, place } of nodes) {
-      const { neighbourhood: home } = meeting
+    for (const { discovery, place } of nodes) {
+      const { neighbourhood: home } = discovery
       expect(home).toBeDefined()
       expect(sharedBits(place, placeOf(home as string))).toBeGreaterThanOrEqual(
         home?.length as number,
@@ -122,7 +122,7 @@ describe('many mesh nodes', () => {
       expect(world.residents(home as string)).toBeLessThanOrEqual(DISCOVERY_RESIDENTS_MAX)
     }
 
-    const depths = nodes.map(({ meeting }) => meeting.neighbourhood?.length ?? 0)
+    const depths = nodes.map(({ discovery }) => discovery.neighbourhood?.length ?? 0)
     expect(Math.min(...depths)).toBeGreaterThanOrEqual(1)
     expect(Math.max(...depths)).toBeLessThanOrEqual(3)
   })
@@ -131,9 +131,9 @@ describe('many mesh nodes', () => {
     const markers = nodes.filter(({ rooms }) => rooms.get('')?.isMarker).length
     expect(markers).toBeGreaterThanOrEqual(1)
     expect(markers).toBeLessThanOrEqual(2 * DISCOVERY_MARKERS)
-    const late = world.arrives()
+    const late = world.addNode()
     world.runs(5_000)
-    expect(late.meeting.neighbourhood?.length).toBeGreaterThanOrEqual(1)
+    expect(late.discovery.neighbourhood?.length).toBeGreaterThanOrEqual(1)
   })
 
   it('link to most of their closest nodes, and to a node in nearly every bucket', () => {
@@ -144,13 +144,13 @@ describe('many mesh nodes', () => {
 
     // In this simulation, one in five pairs of nodes cannot connect.
     expect(shares.reduce((a, b) => a + b) / shares.length).toBeGreaterThan(0.7)
-    const empty = nodes.map((node) => emptyOf(node).length)
+    const empty = nodes.map((node) => emptyBuckets(node).length)
     expect(empty.reduce((a, b) => a + b) / nodes.length).toBeLessThan(0.3)
   })
 
   it('are in three rooms at most, and have a limited number of links', () => {
-    expect(Math.max(...nodes.map(({ roomsMost }) => roomsMost))).toBeLessThanOrEqual(3)
-    expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(
+    expect(Math.max(...nodes.map(({ peakRooms }) => peakRooms))).toBeLessThanOrEqual(3)
+    expect(Math.max(...nodes.map(({ peakLinks }) => peakLinks))).toBeLessThanOrEqual(
       DEFAULTS.linksMax + 8,
     )
     const links = nodes.map(({ linked }) => linked.size)
@@ -166,7 +166,7 @@ describe('many mesh nodes', () => {
   it('find each other again after most have left', () => {
     for (const node of nodes) {
       if (nodes.indexOf(node) % 30 !== 0) {
-        world.goes(node)
+        world.removeNode(node)
       }
     }
 
@@ -176,27 +176,27 @@ describe('many mesh nodes', () => {
       expect(node.linked.size).toBeGreaterThan(0)
     }
 
-    const homes = new Set([...world.nodes.values()].map(({ meeting }) => meeting.neighbourhood))
+    const homes = new Set([...world.nodes.values()].map(({ discovery }) => discovery.neighbourhood))
     expect(homes.size).toBeLessThanOrEqual(4)
   })
 })
 
 describe('mesh links', () => {
   it('are closed when the application needs the capacity, with links to the closest nodes closed last', () => {
-    const world = new MeetingWorld(5, 0)
-    const one = world.arrives()
+    const world = new DiscoveryWorld(5, 0)
+    const one = world.addNode()
 
     for (let i = 0; i < 12; i++) {
-      world.arrives()
+      world.addNode()
     }
 
     world.runs(30_000)
     const ours = [...one.linked.keys()]
 
     for (let i = 0; i < DEFAULTS.linksMax; i++) {
-      const friend = world.arrives()
+      const friend = world.addNode()
       one.met.add(friend)
-      world.links(one, friend)
+      world.link(one, friend)
     }
 
     world.runs(120_000)
@@ -207,29 +207,29 @@ describe('mesh links', () => {
   })
 
   it('stay open while the application uses them', () => {
-    const world = new MeetingWorld(6, 0)
-    const [one, other] = [world.arrives(), world.arrives()] as [Node, Node]
+    const world = new DiscoveryWorld(6, 0)
+    const [one, other] = [world.addNode(), world.addNode()] as [Node, Node]
     world.runs(10_000)
     one.met.add(other)
-    world.pools(one, { kind: 'release', holder: MESH, peer: other.name, avoid: true })
+    world.dispatchToPool(one, { kind: 'release', holder: MESH, peer: other.name, avoid: true })
     expect(one.linked.has(other)).toBe(true)
-    world.pools(other, { kind: 'release', holder: MESH, peer: one.name, avoid: true })
+    world.dispatchToPool(other, { kind: 'release', holder: MESH, peer: one.name, avoid: true })
     expect(one.linked.has(other)).toBe(false)
   })
 })
 
 describe('mesh rooms that refuse a node', () => {
   it('are retried after a delay, unless the room is full, in which case the node immediately joins a child room', () => {
-    const world = new MeetingWorld(7)
-    const one = world.arrives(placed(0))
-    world.gives(one, { kind: 'ended', room: '', isFull: true })
+    const world = new DiscoveryWorld(7)
+    const one = world.addNode(placed(0))
+    world.dispatch(one, { kind: 'ended', room: '', isFull: true })
     expect([...one.rooms.keys()]).toContain('0')
     world.runs(1_000)
-    expect(one.meeting.neighbourhood).toBe('0')
-    world.gives(one, { kind: 'ended', room: '0', isFull: false })
-    expect(one.meeting.neighbourhood).toBeUndefined()
+    expect(one.discovery.neighbourhood).toBe('0')
+    world.dispatch(one, { kind: 'ended', room: '0', isFull: false })
+    expect(one.discovery.neighbourhood).toBeUndefined()
     world.runs(60_000)
-    expect(one.meeting.neighbourhood).toBe('')
+    expect(one.discovery.neighbourhood).toBe('')
   })
 })
 

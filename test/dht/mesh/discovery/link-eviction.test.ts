@@ -6,15 +6,19 @@ import {
   type LinkedNode,
   leastUsefulPeer,
 } from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
-import { at } from '../small-mesh.ts'
+import { nodeIdFromBits } from '../small-mesh.ts'
 
-const SELF = at('')
+const SELF = nodeIdFromBits('')
 const chosen = (bits: string): LinkedNode<string> => ({
   peer: bits,
-  node: at(bits),
+  node: nodeIdFromBits(bits),
   isInbound: false,
 })
-const came = (bits: string): LinkedNode<string> => ({ peer: bits, node: at(bits), isInbound: true })
+const came = (bits: string): LinkedNode<string> => ({
+  peer: bits,
+  node: nodeIdFromBits(bits),
+  isInbound: true,
+})
 
 it('evicts the oldest inbound link in the fullest bucket', () => {
   const linked = [chosen('1'), came('01'), came('11'), came('101'), came('011'), chosen('111')]

@@ -3,14 +3,14 @@
 
 import { expect, it } from 'vitest'
 import { DISCOVERY_IDLE_MS } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import { among, names } from './single-machine.ts'
+import { connectedPeers, joinRootRoom } from './single-machine.ts'
 
 it('waits before it connects again to a peer that has failed', () => {
-  const { one, came } = among(0, 1)
-  expect(names(came)).toEqual(['peer 0'])
+  const { one, joinEffects } = joinRootRoom(0, 1)
+  expect(connectedPeers(joinEffects)).toEqual(['peer 0'])
 
-  expect(names(one.tell({ kind: 'failed', peer: 'peer 0' }))).toEqual([])
-  expect(names(one.tell({ kind: 'wanted', buckets: [0] }))).toEqual([])
+  expect(connectedPeers(one.dispatch({ kind: 'failed', peer: 'peer 0' }))).toEqual([])
+  expect(connectedPeers(one.dispatch({ kind: 'wanted', buckets: [0] }))).toEqual([])
 
-  expect(names(one.onWake(DISCOVERY_IDLE_MS))).toEqual(['peer 0'])
+  expect(connectedPeers(one.onWake(DISCOVERY_IDLE_MS))).toEqual(['peer 0'])
 })

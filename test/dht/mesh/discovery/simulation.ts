@@ -28,15 +28,15 @@ const TICK_MS = 500
 export class Node {
   readonly name: string
   readonly place: Uint8Array
-  readonly meeting: DiscoveryMachine
+  readonly discovery: DiscoveryMachine
   readonly pool: ConnectionManager
   readonly rooms = new Map<Bits, { isMarker: boolean }>()
   readonly linked = new Map<Node, number>()
   readonly making = new Set<Node>()
   /** The peak number of rooms that the node was in at once, and the total number that it joined. */
-  roomsMost = 0
+  peakRooms = 0
   entries = 0
-  linksMost = 0
+  peakLinks = 0
   /** The nodes that this node's application is connected to. */
   readonly met = new Set<Node>()
 
@@ -55,10 +55,10 @@ export class Node {
           receivedAtMs: nowMs(),
           isUsed: this.met.has(other),
         })),
-      leastUseful: (_, peers) => this.meeting.leastUseful(peers),
+      leastUseful: (_, peers) => this.discovery.leastUseful(peers),
     })
 
-    this.meeting = new DiscoveryMachine({
+    this.discovery = new DiscoveryMachine({
       self: place,
       random,
       hasCapacity: () => this.pool.hasCapacity(MESH),
@@ -71,7 +71,7 @@ export class Node {
   }
 }
 
-export class MeetingWorld {
+export class DiscoveryWorld {
   readonly #world = new World('discovery')
   readonly nodes = new Map<string, Node>()
   readonly #rooms = new Map<Bits, Set<Node>>()
@@ -90,24 +90,24 @@ export class MeetingWorld {
     return this.#world.nowMs
   }
 
-  arrives(place = this.#random.bytes(32)): Node {
+  addNode(place = this.#random.bytes(32)): Node {
     const random = () => this.#random.below(2 ** 30) / 2 ** 30
     const node = new Node(`node ${this.nodes.size}`, place, random, () => this.nowMs)
     this.nodes.set(node.name, node)
-    this.gives(node, { kind: 'begin' })
+    this.dispatch(node, { kind: 'begin' })
 
     return node
   }
 
-  goes(node: Node): void {
+  removeNode(node: Node): void {
     this.nodes.delete(node.name)
 
     for (const bits of [...node.rooms.keys()]) {
-      this.#leaves(node, bits)
+      this.#leaveRoom(node, bits)
     }
 
     for (const other of [...node.linked.keys()]) {
-      this.unlinks(node, other)
+      this.unlink(node, other)
     }
   }
 
@@ -115,31 +115,31 @@ export class MeetingWorld {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.#world.runs(TICK_MS)) {
       for (const node of [...this.nodes.values()]) {
         if (this.nowMs % REFRESH_MS < TICK_MS) {
-          this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
+          this.dispatch(node, { kind: 'wanted', buckets: emptyBuckets(node) })
         }
 
-        if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
-          this.gives(node, { kind: 'wake' })
+        if ((node.discovery.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
+          this.dispatch(node, { kind: 'wake' })
         }
 
         if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
-          this.pools(node, { kind: 'wake' })
+          this.dispatchToPool(node, { kind: 'wake' })
         }
       }
     }
   }
 
-  gives(node: Node, input: DiscoveryInput): void {
+  dispatch(node: Node, input: DiscoveryInput): void {
     if (this.nodes.get(node.name) !== node) {
       return
     }
 
-    for (const effect of node.meeting.receive(input, this.nowMs)) {
+    for (const effect of node.discovery.receive(input, this.nowMs)) {
       this.#perform(node, effect)
     }
   }
 
-  pools(node: Node, input: ManagerInput): void {
+  dispatchToPool(node: Node, input: ManagerInput): void {
     if (this.nodes.get(node.name) !== node) {
       return
     }
@@ -149,7 +149,7 @@ export class MeetingWorld {
     }
   }
 
-  links(one: Node, other: Node): void {
+  link(one: Node, other: Node): void {
     one.making.delete(other)
 
     if (one.linked.has(other)) {
@@ -162,29 +162,29 @@ export class MeetingWorld {
       [other, one],
     ] as const) {
       a.linked.set(b, id)
-      a.linksMost = Math.max(a.linksMost, a.linked.size)
-      this.gives(a, { kind: 'linked', peer: b.name, node: b.place })
+      a.peakLinks = Math.max(a.peakLinks, a.linked.size)
+      this.dispatch(a, { kind: 'linked', peer: b.name, node: b.place })
     }
 
-    this.pools(one, { kind: 'hold', holder: MESH, peer: other.name })
-    this.pools(other, { kind: 'hold', holder: MESH, peer: one.name })
+    this.dispatchToPool(one, { kind: 'hold', holder: MESH, peer: other.name })
+    this.dispatchToPool(other, { kind: 'hold', holder: MESH, peer: one.name })
   }
 
-  unlinks(one: Node, other: Node): void {
+  unlink(one: Node, other: Node): void {
     for (const [a, b] of [
       [one, other],
       [other, one],
     ] as const) {
       if (a.linked.delete(b)) {
-        this.pools(a, { kind: 'wake' })
-        this.gives(a, { kind: 'unlinked', peer: b.name })
+        this.dispatchToPool(a, { kind: 'wake' })
+        this.dispatch(a, { kind: 'unlinked', peer: b.name })
       }
     }
   }
 
   residents(bits: Bits): number {
     return [...(this.#rooms.get(bits) ?? [])].filter(
-      ({ meeting }) => meeting.neighbourhood === bits,
+      ({ discovery }) => discovery.neighbourhood === bits,
     ).length
   }
 
@@ -192,32 +192,32 @@ export class MeetingWorld {
     switch (effect.kind) {
       case 'enter':
         node.rooms.set(effect.room, { isMarker: false })
-        node.roomsMost = Math.max(node.roomsMost, node.rooms.size)
+        node.peakRooms = Math.max(node.peakRooms, node.rooms.size)
         node.entries++
         this.#world.after(ENTER_MS, () => this.#entered(node, effect.room))
         return
 
       case 'leave':
-        return this.#leaves(node, effect.room)
+        return this.#leaveRoom(node, effect.room)
 
       case 'setMarker': {
         node.rooms.set(effect.room, { isMarker: effect.isMarker })
 
         for (const other of this.#rooms.get(effect.room) ?? []) {
-          this.#shows(other, effect.room, node)
+          this.#reportMember(other, effect.room, node)
         }
 
         return
       }
 
       case 'connect':
-        return this.pools(node, { kind: 'hold', holder: MESH, peer: effect.peer })
+        return this.dispatchToPool(node, { kind: 'hold', holder: MESH, peer: effect.peer })
     }
   }
 
   #performForPool(node: Node, effect: ManagerEffect): void {
     if (effect.kind === 'state' && effect.state === 'failed') {
-      this.gives(node, { kind: 'failed', peer: effect.peer })
+      this.dispatch(node, { kind: 'failed', peer: effect.peer })
     }
 
     const other = this.nodes.get(effect.peer)
@@ -227,12 +227,12 @@ export class MeetingWorld {
 
     if (effect.kind === 'close') {
       node.making.delete(other)
-      this.unlinks(node, other)
+      this.unlink(node, other)
     } else if (effect.kind === 'connect' && this.#canConnect(node, other)) {
       node.making.add(other)
       this.#world.after(LINK_MS, () => {
         if (this.nodes.get(other.name) === other && this.nodes.get(node.name) === node) {
-          this.links(node, other)
+          this.link(node, other)
         }
       })
     }
@@ -252,32 +252,32 @@ export class MeetingWorld {
     this.#rooms.set(bits, room)
 
     for (const other of room) {
-      this.#shows(node, bits, other)
+      this.#reportMember(node, bits, other)
     }
 
-    this.gives(node, { kind: 'entered', room: bits })
+    this.dispatch(node, { kind: 'entered', room: bits })
 
     if (!node.rooms.has(bits)) {
       return
     }
 
     for (const other of room) {
-      this.#shows(other, bits, node)
+      this.#reportMember(other, bits, node)
     }
 
     room.add(node)
   }
 
-  #shows(to: Node, room: Bits, { name, place, rooms }: Node): void {
+  #reportMember(to: Node, room: Bits, { name, place, rooms }: Node): void {
     if (to.name === name) {
       return
     }
 
     const isMarker = rooms.get(room)?.isMarker === true
-    this.gives(to, { kind: 'seen', room, member: { peer: name, node: place, isMarker } })
+    this.dispatch(to, { kind: 'seen', room, member: { peer: name, node: place, isMarker } })
   }
 
-  #leaves(node: Node, bits: Bits): void {
+  #leaveRoom(node: Node, bits: Bits): void {
     node.rooms.delete(bits)
 
     const room = this.#rooms.get(bits)
@@ -286,12 +286,12 @@ export class MeetingWorld {
     }
 
     for (const other of room) {
-      this.gives(other, { kind: 'gone', room: bits, peer: node.name })
+      this.dispatch(other, { kind: 'gone', room: bits, peer: node.name })
     }
   }
 }
 
-export function emptyOf(node: Node): readonly number[] {
+export function emptyBuckets(node: Node): readonly number[] {
   const table = new RoutingTable(node.place)
   for (const [other, id] of node.linked) {
     table.add(id, other.place, undefined, 0)

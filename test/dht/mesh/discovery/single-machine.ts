@@ -9,7 +9,7 @@ import {
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 
-export const placed = (...first: readonly number[]) => {
+export const nodeIdStartingWith = (...first: readonly number[]) => {
   const place = new Uint8Array(32)
   place.set(first)
   return place
@@ -19,8 +19,8 @@ export const placed = (...first: readonly number[]) => {
  * A discovery machine that has been started with the given node id. Its random choices pick the
  * first item by default.
  */
-export class Alone {
-  readonly meeting: DiscoveryMachine
+export class SingleMachine {
+  readonly discovery: DiscoveryMachine
   random = 0
   hasCapacity = true
   readonly backingOff = new Set<string>()
@@ -31,47 +31,52 @@ export class Alone {
       hasCapacity: () => this.hasCapacity,
       isBackingOff: (peer: string) => this.backingOff.has(peer),
     }
-    this.meeting = new DiscoveryMachine({ self, random: () => this.random, ...pool })
-    this.tell({ kind: 'begin' })
+    this.discovery = new DiscoveryMachine({ self, random: () => this.random, ...pool })
+    this.dispatch({ kind: 'begin' })
   }
 
-  tell(input: DiscoveryInput): readonly DiscoveryEffect[] {
-    return this.meeting.receive(input, this.nowMs)
+  dispatch(input: DiscoveryInput): readonly DiscoveryEffect[] {
+    return this.discovery.receive(input, this.nowMs)
   }
 
-  fails(peer: string): readonly DiscoveryEffect[] {
+  failLink(peer: string): readonly DiscoveryEffect[] {
     this.backingOff.add(peer)
-    return this.tell({ kind: 'failed', peer })
+    return this.dispatch({ kind: 'failed', peer })
   }
 
   onWake(afterMs: number): readonly DiscoveryEffect[] {
     this.nowMs += afterMs
-    return this.tell({ kind: 'wake' })
+    return this.dispatch({ kind: 'wake' })
   }
 
   /**
    * Joins a room with the given number of other members, some of which are markers, and returns the
    * effects.
    */
-  comesInto(room: Bits, others = 0, markers = 0, nodeOf = (i: number) => placed(0, 0, i + 1)) {
+  joinRoom(
+    room: Bits,
+    others = 0,
+    markers = 0,
+    nodeOf = (i: number) => nodeIdStartingWith(0, 0, i + 1),
+  ) {
     this.nowMs++
     const before = Array.from({ length: others }, (_, i) => {
       const member = { peer: `peer ${i}`, node: nodeOf(i), isMarker: i < markers }
-      return this.tell({ kind: 'seen', room, member })
+      return this.dispatch({ kind: 'seen', room, member })
     })
     this.nowMs++
 
-    return [...before.flat(), ...this.tell({ kind: 'entered', room })]
+    return [...before.flat(), ...this.dispatch({ kind: 'entered', room })]
   }
 
   /** Descends through split rooms to the room `home`, which has `others` other members. */
-  livesIn(home: Bits, others: number): void {
+  descendTo(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0') {
-      this.comesInto(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)
+      this.joinRoom(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     }
 
-    this.comesInto(home, others)
-    expect(this.meeting.neighbourhood).toBe(home)
+    this.joinRoom(home, others)
+    expect(this.discovery.neighbourhood).toBe(home)
   }
 }
 
@@ -79,23 +84,23 @@ export class Alone {
  * Returns a machine that has joined the root room with the given numbers of members and markers,
  * along with the effects of joining.
  */
-export function among(
+export function joinRootRoom(
   self: number | readonly number[],
   others: number,
   markers = 0,
   hasCapacity = true,
 ) {
-  const one = new Alone(placed(...[self].flat()))
+  const one = new SingleMachine(nodeIdStartingWith(...[self].flat()))
   one.hasCapacity = hasCapacity
-  return { one, came: one.comesInto('', others, markers, (i) => placed(0x80, i)) }
+  return { one, joinEffects: one.joinRoom('', others, markers, (i) => nodeIdStartingWith(0x80, i)) }
 }
 
-export const asked = (effects: readonly DiscoveryEffect[]) =>
+export const countConnects = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind === 'connect').length
-export const names = (effects: readonly DiscoveryEffect[]) =>
+export const connectedPeers = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
-export const moved = (effects: readonly DiscoveryEffect[]) =>
+export const roomEffects = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind !== 'connect')
 export const enter = (room: Bits) => ({ kind: 'enter', room })
 export const leave = (room: Bits) => ({ kind: 'leave', room })
-export const say = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })
+export const setMarker = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })

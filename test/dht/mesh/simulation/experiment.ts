@@ -5,9 +5,9 @@ import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 import { type Latency, measuredLatency, seededLatency } from '../../../sim/latency.ts'
 import { World } from '../../../sim/simulator.ts'
 
-import { Crowd, type Malice } from './nodes.ts'
-import { recordOf } from './records.ts'
-import { type Life, Lives } from './sessions.ts'
+import { type Malice, SimulatedMesh } from './nodes.ts'
+import { fakeRecord } from './records.ts'
+import { type PeerSession, PeerSessions } from './sessions.ts'
 
 export interface ExperimentOptions {
   readonly seed: number | string
@@ -30,7 +30,12 @@ export interface ExperimentOptions {
   /** If true, the experiment looks up records that were never stored. */
   readonly absent?: boolean
   readonly thorough?: boolean
-  readonly baseline?: (world: World, lives: Lives, latency: Latency, malice: Malice) => Baseline
+  readonly baseline?: (
+    world: World,
+    sessions: PeerSessions,
+    latency: Latency,
+    malice: Malice,
+  ) => Baseline
 }
 
 /** Another DHT to compare the mesh with. */
@@ -105,8 +110,8 @@ export function experiment(options: ExperimentOptions): Outcome {
 class Experiment {
   readonly #options: ExperimentOptions
   readonly #world: World
-  readonly #lives: Lives
-  readonly #crowd: Crowd
+  readonly #sessions: PeerSessions
+  readonly #crowd: SimulatedMesh
   readonly #baseline: Baseline | undefined
   readonly #records: Known[]
   readonly #ours: Sample[] = []
@@ -135,7 +140,7 @@ class Experiment {
       holders: new Set<number>(),
     }))
 
-    this.#lives = new Lives(this.#world.random('lives'), {
+    this.#sessions = new PeerSessions(this.#world.random('lives'), {
       peers,
       arrivalsMs: Math.min(this.#untilMs, edgeGoneAtMs),
       maliciousShare,
@@ -148,7 +153,7 @@ class Experiment {
     const latency =
       (options.measured === true ? measuredLatency(map) : undefined) ?? seededLatency(map)
     const { paths, pathsMax } = options
-    this.#crowd = new Crowd(this.#world, this.#lives, latency, {
+    this.#crowd = new SimulatedMesh(this.#world, this.#sessions, latency, {
       peers,
       malice,
       ...(paths === undefined ? {} : { paths }),
@@ -156,15 +161,15 @@ class Experiment {
       edgeGoneAtMs,
     })
 
-    this.#baseline = options.baseline?.(this.#world, this.#lives, latency, malice)
+    this.#baseline = options.baseline?.(this.#world, this.#sessions, latency, malice)
   }
 
   runs(): Outcome {
     const random = this.#world.random('scenario')
-    this.#crowd.begins()
+    this.#crowd.start()
 
     for (const record of this.#options.absent === true ? [] : this.#records) {
-      this.#world.after(PUT_FROM_MS + random.below(PUT_FOR_MS), () => this.#puts(record))
+      this.#world.after(PUT_FROM_MS + random.below(PUT_FOR_MS), () => this.#put(record))
     }
 
     this.#world.runs(LOOK_FROM_MS)
@@ -172,7 +177,7 @@ class Experiment {
     const count = this.#options.lookups ?? 1_000
     for (let i = 0; i < count; i++) {
       this.#world.after(random.below(this.#untilMs - LOOK_FROM_MS), () =>
-        this.#looks(random.pick(this.#records)),
+        this.#lookUp(random.pick(this.#records)),
       )
     }
 
@@ -181,25 +186,25 @@ class Experiment {
   }
 
   /** Returns an honest peer that is online. */
-  #somebody(): number {
+  #pickPeer(): number {
     const random = this.#world.random(`somebody ${this.#world.ran}`)
     for (;;) {
-      const peer = random.below(this.#lives.all.length)
-      if (this.#lives.isThere(peer) && !(this.#lives.all[peer] as Life).malicious) {
+      const peer = random.below(this.#sessions.all.length)
+      if (this.#sessions.isThere(peer) && !(this.#sessions.all[peer] as PeerSession).malicious) {
         return peer
       }
     }
   }
 
-  #puts(record: Known): void {
-    record.owner = this.#somebody()
-    const item = this.#itemOf(record)
-    this.#crowd.puts(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
+  #put(record: Known): void {
+    record.owner = this.#pickPeer()
+    const item = this.#createItem(record)
+    this.#crowd.put(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
     this.#storeInBaseline(record)
 
     // The record is stored now, and its owner republishes it later. A name gets a new version
     // halfway through the experiment.
-    this.#world.after(REPUBLISH_MS, () => this.#publishes(record))
+    this.#world.after(REPUBLISH_MS, () => this.#publish(record))
 
     if (record.isFinal) {
       return
@@ -211,38 +216,38 @@ class Experiment {
       }
 
       record.version++
-      this.#publishes(record)
+      this.#publish(record)
     })
   }
 
-  #publishes(record: Known): void {
+  #publish(record: Known): void {
     if (!this.#crowd.isThere(record.owner)) {
       return
     }
 
-    this.#crowd.publishes(record.owner, record.key, this.#itemOf(record))
+    this.#crowd.publish(record.owner, record.key, this.#createItem(record))
     this.#storeInBaseline(record)
   }
 
-  #itemOf({ key, version, isFinal }: Known): VerifiedItem {
-    return recordOf(key, version, isFinal, Number.POSITIVE_INFINITY)
+  #createItem({ key, version, isFinal }: Known): VerifiedItem {
+    return fakeRecord(key, version, isFinal, Number.POSITIVE_INFINITY)
   }
 
   #storeInBaseline(record: Known): void {
     for (const peer of this.#baseline?.holdersOf(record.key) ?? []) {
-      if (!(this.#lives.all[peer] as Life).malicious) {
+      if (!(this.#sessions.all[peer] as PeerSession).malicious) {
         record.holders.add(peer)
       }
     }
   }
 
-  #looks(record: Known): void {
+  #lookUp(record: Known): void {
     const atMs = this.#world.nowMs
-    const peer = this.#somebody()
+    const peer = this.#pickPeer()
     const { version } = record
     let firstMs: number | undefined
     let best: VerifiedItem | undefined
-    this.#crowd.finds(peer, record.key, this.#options.thorough ?? false, {
+    this.#crowd.find(peer, record.key, this.#options.thorough ?? false, {
       found: (item) => {
         firstMs ??= this.#world.nowMs - atMs
         best = item
@@ -292,14 +297,14 @@ class Experiment {
       messagesOfLookup: messages / count,
       kilobytesOfLookup: bytes / count / 1_024,
       drops: this.#crowd.drops.all(),
-      ours: statsOf(this.#ours),
+      ours: summarize(this.#ours),
       newestShare: this.#newest / this.#versioned,
       nothingP50Ms: at(
         this.#ours.flatMap(({ found, ms }) => (found ? [] : [ms])),
         0.5,
       ),
       settledP50Ms: at(this.#settledMs, 0.5),
-      baseline: statsOf(this.#theirs),
+      baseline: summarize(this.#theirs),
       successByTime: [0, 1, 2, 3, 4].map((fifth) => share(inFifth(fifth))),
     }
   }
@@ -309,7 +314,7 @@ class Experiment {
  * Summarizes the lookups, excluding those that never finished because their peer left. Durations
  * cover successful lookups only.
  */
-function statsOf(samples: readonly Sample[]): LookupStats {
+function summarize(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)
   const hops = found.map(({ hops }) => hops)

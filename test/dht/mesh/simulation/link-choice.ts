@@ -8,7 +8,7 @@
 
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import { fnv1a, type Random } from '../../../sim/random.ts'
-import type { Lives } from './sessions.ts'
+import type { PeerSessions } from './sessions.ts'
 
 export const NEAREST = 4
 const OF_APPLICATION = 2
@@ -24,14 +24,14 @@ export interface Linking {
 }
 
 export class MeetingPlaces {
-  readonly #lives: Lives
+  readonly #sessions: PeerSessions
   readonly #linking: Linking
   readonly #random: Random
   /** Length of a neighbourhood's id prefix, in bits. */
   readonly depth: number
 
-  constructor(lives: Lives, peers: number, linking: Linking, random: Random) {
-    this.#lives = lives
+  constructor(sessions: PeerSessions, peers: number, linking: Linking, random: Random) {
+    this.#sessions = sessions
     this.#linking = linking
     this.#random = random
     this.depth = Math.max(1, Math.floor(Math.log2(peers / NEIGHBOURHOOD)))
@@ -45,7 +45,7 @@ export class MeetingPlaces {
     const met = [...this.inNeighbourhood(peer), ...this.inBuckets(peer, buckets)]
 
     for (let i = 0; i < OF_APPLICATION; i++) {
-      const other = this.#visit(peer, 0, this.#lives.all.length, met)
+      const other = this.#visit(peer, 0, this.#sessions.all.length, met)
       if (other !== undefined) {
         met.push(other)
       }
@@ -56,11 +56,11 @@ export class MeetingPlaces {
 
   /** Returns those of the peer's four closest nodes to which it has no link yet. */
   inNeighbourhood(peer: number): number[] {
-    const place = this.#lives.node(peer)
-    const nearest = this.#lives.nearest(
+    const place = this.#sessions.node(peer)
+    const nearest = this.#sessions.nearest(
       place,
       NEAREST,
-      (other) => other !== peer && this.#lives.isThere(other) && isConnectable(peer, other),
+      (other) => other !== peer && this.#sessions.isThere(other) && isConnectable(peer, other),
     )
 
     return nearest.filter((other) => this.#isOpen(peer, other))
@@ -74,13 +74,13 @@ export class MeetingPlaces {
       }
 
       const place = this.#random.bytes(32)
-      const own = this.#lives.node(peer)
+      const own = this.#sessions.node(peer)
 
       for (let bit = 0; bit <= bucket; bit++) {
         setBit(place, bit, bitOf(own, bit) !== (bit === bucket))
       }
 
-      const [from, to] = this.#lives.range(place, this.depth)
+      const [from, to] = this.#sessions.range(place, this.depth)
       const other = this.#visit(peer, from, to, met)
       if (other !== undefined) {
         met.push(other)
@@ -114,7 +114,7 @@ export class MeetingPlaces {
   #isOpen(peer: number, other: number): boolean {
     return (
       other !== peer &&
-      this.#lives.isThere(other) &&
+      this.#sessions.isThere(other) &&
       this.#linking.linksOf(peer) < LINKS_MAX &&
       !this.#linking.has(peer, other) &&
       isConnectable(peer, other)

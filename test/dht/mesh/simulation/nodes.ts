@@ -25,8 +25,8 @@ import type { Latency } from '../../../sim/latency.ts'
 import type { Random } from '../../../sim/random.ts'
 import { type ScheduledEvent, START_TIME_MS, type World } from '../../../sim/simulator.ts'
 import { LINKS_MAX, MeetingPlaces, NEAREST } from './link-choice.ts'
-import { checks, forgedRecord, REAL_RECORD_BYTES, VERIFY_MS } from './records.ts'
-import type { Life, Lives } from './sessions.ts'
+import { forgedRecord, REAL_RECORD_BYTES, VERIFY_MS, verifyFakeRecord } from './records.ts'
+import type { PeerSession, PeerSessions } from './sessions.ts'
 
 /** Time taken to decrypt, process and encrypt a message. */
 const HANDLING_MS = 1
@@ -43,7 +43,7 @@ const RELINK_MS = 2_000
 
 export type Malice = 'drops' | 'lies'
 
-export interface CrowdOptions {
+export interface SimulatedMeshOptions {
   readonly peers: number
   readonly malice: Malice
   readonly paths?: number
@@ -59,37 +59,42 @@ interface Peer {
   alarm: ScheduledEvent | undefined
 }
 
-interface Asked {
+interface LookupListener {
   readonly found: (item: VerifiedItem) => void
   readonly done: (result: LookupResult) => void
 }
 
-export class Crowd {
+export class SimulatedMesh {
   readonly #world: World
-  readonly #lives: Lives
+  readonly #sessions: PeerSessions
   readonly #latency: Latency
-  readonly #options: CrowdOptions
+  readonly #options: SimulatedMeshOptions
   readonly #random: Random
   readonly #places: MeetingPlaces
   readonly #peers = new Map<number, Peer>()
-  readonly #asked = new Map<number, Asked>()
+  readonly #listeners = new Map<number, LookupListener>()
   #nextLookup = 1
   readonly drops = new DropCounts()
   messages = 0
   bytes = 0
 
-  constructor(world: World, lives: Lives, latency: Latency, options: CrowdOptions) {
+  constructor(
+    world: World,
+    sessions: PeerSessions,
+    latency: Latency,
+    options: SimulatedMeshOptions,
+  ) {
     this.#world = world
-    this.#lives = lives
+    this.#sessions = sessions
     this.#latency = latency
     this.#options = options
     this.#random = world.random('crowd')
     this.#places = new MeetingPlaces(
-      lives,
+      sessions,
       options.peers,
       {
         has: (a, b) => this.#peers.get(a)?.links.has(b) === true,
-        linksOf: (a) => this.#linksOf(a),
+        linksOf: (a) => this.#countLinks(a),
         isFilled: (a, bucket) => this.#isFilled(a, bucket),
       },
       world.random('meeting'),
@@ -117,59 +122,59 @@ export class Crowd {
    * Starts the initial peers together with their links. All other peers arrive and leave at their
    * scheduled times.
    */
-  begins(): void {
+  start(): void {
     const first: number[] = []
-    this.#lives.all.forEach(({ fromMs, untilMs }, number) => {
+    this.#sessions.all.forEach(({ fromMs, untilMs }, number) => {
       if (fromMs === 0) {
-        this.#enters(number)
+        this.#addPeer(number)
         first.push(number)
       } else {
-        this.#world.at(START_TIME_MS + fromMs, () => this.#arrives(number))
+        this.#world.at(START_TIME_MS + fromMs, () => this.#onArrival(number))
       }
 
       if (Number.isFinite(untilMs)) {
-        this.#world.at(START_TIME_MS + untilMs, () => this.#departs(number))
+        this.#world.at(START_TIME_MS + untilMs, () => this.#onDeparture(number))
       }
     })
 
     for (const number of first) {
       for (const other of this.#places.atFirst(number)) {
-        this.#links(number, other)
+        this.#link(number, other)
       }
     }
   }
 
-  finds(number: number, key: Uint8Array, thorough: boolean, asked: Asked): void {
+  find(number: number, key: Uint8Array, thorough: boolean, listener: LookupListener): void {
     const lookup = this.#nextLookup++
-    this.#asked.set(lookup, asked)
-    this.#give(number, { kind: 'find', lookup, wanted: 'value', key, thorough })
+    this.#listeners.set(lookup, listener)
+    this.#dispatch(number, { kind: 'find', lookup, wanted: 'value', key, thorough })
   }
 
-  puts(
+  put(
     number: number,
     key: Uint8Array,
     item: VerifiedItem,
     done: (result: LookupResult) => void,
   ): void {
     const lookup = this.#nextLookup++
-    this.#asked.set(lookup, { found: () => {}, done })
-    this.#give(number, { kind: 'put', lookup, itemKind: 'record', key, item })
+    this.#listeners.set(lookup, { found: () => {}, done })
+    this.#dispatch(number, { kind: 'put', lookup, itemKind: 'record', key, item })
   }
 
-  publishes(number: number, key: Uint8Array, item: VerifiedItem): void {
-    this.#give(number, { kind: 'publish', itemKind: 'record', key, item })
+  publish(number: number, key: Uint8Array, item: VerifiedItem): void {
+    this.#dispatch(number, { kind: 'publish', itemKind: 'record', key, item })
   }
 
   /** Returns 0 for a malicious node, which accepts every link. */
-  #linksOf(number: number): number {
+  #countLinks(number: number): number {
     const peer = this.#peers.get(number)
     return peer?.machine === undefined ? 0 : peer.links.size
   }
 
   #isFilled(number: number, bucket: number): boolean {
-    const own = this.#lives.node(number)
+    const own = this.#sessions.node(number)
     for (const other of this.#peers.get(number)?.links.keys() ?? []) {
-      if (sharedBits(own, this.#lives.node(other)) === bucket) {
+      if (sharedBits(own, this.#sessions.node(other)) === bucket) {
         return true
       }
     }
@@ -181,8 +186,8 @@ export class Crowd {
     return this.#world.passedMs < this.#options.edgeGoneAtMs
   }
 
-  #enters(number: number): void {
-    const { node, malicious } = this.#lives.all[number] as Life
+  #addPeer(number: number): void {
+    const { node, malicious } = this.#sessions.all[number] as PeerSession
     const random = this.#world.random(`mesh ${number}`)
     const { paths, pathsMax } = this.#options
     const config: MeshConfig = {
@@ -194,36 +199,36 @@ export class Crowd {
 
     const machine = malicious ? undefined : new MeshNode(config)
     this.#peers.set(number, { number, machine, links: new Map(), alarm: undefined })
-    this.#lives.arrives(number)
+    this.#sessions.arrives(number)
   }
 
-  #arrives(number: number): void {
+  #onArrival(number: number): void {
     if (!this.#hasEdge) {
       return
     }
 
-    this.#enters(number)
-    this.#meets(number, this.#places.atFirst(number))
+    this.#addPeer(number)
+    this.#linkLater(number, this.#places.atFirst(number))
   }
 
-  #meets(number: number, others: readonly number[]): void {
+  #linkLater(number: number, others: readonly number[]): void {
     for (const other of others) {
-      this.#world.after(LINKING_MS * (0.5 + this.#random.unit()), () => this.#links(number, other))
+      this.#world.after(LINKING_MS * (0.5 + this.#random.unit()), () => this.#link(number, other))
     }
   }
 
-  #links(a: number, b: number): void {
+  #link(a: number, b: number): void {
     const [one, other] = [this.#peers.get(a), this.#peers.get(b)]
     if (one === undefined || other === undefined || one.links.has(b)) {
       return
     }
 
-    one.links.set(b, { peer: b, node: this.#lives.node(b), isInbound: false })
-    other.links.set(a, { peer: a, node: this.#lives.node(a), isInbound: true })
+    one.links.set(b, { peer: b, node: this.#sessions.node(b), isInbound: false })
+    other.links.set(a, { peer: a, node: this.#sessions.node(a), isInbound: true })
 
     const roundTripMs = 2 * this.#latency(`${a}`, `${b}`)
-    this.#give(a, { kind: 'linked', neighbour: b, node: this.#lives.node(b), roundTripMs })
-    this.#give(b, { kind: 'linked', neighbour: a, node: this.#lives.node(a), roundTripMs })
+    this.#dispatch(a, { kind: 'linked', neighbour: b, node: this.#sessions.node(b), roundTripMs })
+    this.#dispatch(b, { kind: 'linked', neighbour: a, node: this.#sessions.node(a), roundTripMs })
     this.#makeRoom(a)
     this.#makeRoom(b)
   }
@@ -233,55 +238,55 @@ export class Crowd {
    * limit.
    */
   #makeRoom(number: number): void {
-    if (this.#linksOf(number) <= LINKS_MAX) {
+    if (this.#countLinks(number) <= LINKS_MAX) {
       return
     }
 
     const { links } = this.#peers.get(number) as Peer
-    const other = leastUsefulPeer(this.#lives.node(number), [...links.values()], NEAREST)
+    const other = leastUsefulPeer(this.#sessions.node(number), [...links.values()], NEAREST)
     if (other === undefined) {
       return
     }
 
     links.delete(other)
-    this.#give(number, { kind: 'unlinked', neighbour: other })
-    this.#world.after(this.#latency(`${number}`, `${other}`), () => this.#misses(other, number))
+    this.#dispatch(number, { kind: 'unlinked', neighbour: other })
+    this.#world.after(this.#latency(`${number}`, `${other}`), () => this.#onLinkLost(other, number))
   }
 
-  #departs(number: number): void {
+  #onDeparture(number: number): void {
     const peer = this.#peers.get(number)
     if (peer === undefined) {
       return
     }
 
     this.#peers.delete(number)
-    this.#lives.departs(number)
+    this.#sessions.departs(number)
     peer.alarm?.cancel()
 
     const silentMs = this.#random.chance(VANISH_SHARE) ? NOTICED_AFTER_MS : 0
     for (const other of peer.links.keys()) {
       this.#world.after(silentMs + this.#latency(`${number}`, `${other}`), () =>
-        this.#misses(other, number),
+        this.#onLinkLost(other, number),
       )
     }
   }
 
-  #misses(number: number, gone: number): void {
+  #onLinkLost(number: number, gone: number): void {
     const peer = this.#peers.get(number)
     if (peer === undefined) {
       return
     }
 
     peer.links.delete(gone)
-    this.#give(number, { kind: 'unlinked', neighbour: gone })
+    this.#dispatch(number, { kind: 'unlinked', neighbour: gone })
     this.#world.after(RELINK_MS, () => {
       if (this.#hasEdge && this.#peers.has(number)) {
-        this.#meets(number, this.#places.inNeighbourhood(number))
+        this.#linkLater(number, this.#places.inNeighbourhood(number))
       }
     })
   }
 
-  #give(number: number, input: MeshInput): void {
+  #dispatch(number: number, input: MeshInput): void {
     const peer = this.#peers.get(number)
     if (peer?.machine === undefined) {
       return
@@ -290,29 +295,29 @@ export class Crowd {
     for (const effect of peer.machine.receive(input, this.#world.nowMs)) {
       switch (effect.kind) {
         case 'send':
-          this.#sends(number, effect.neighbour, effect.bytes)
+          this.#send(number, effect.neighbour, effect.bytes)
           break
 
         case 'verify': {
-          const item = checks(effect.key, effect.bytes, Number.POSITIVE_INFINITY)
+          const item = verifyFakeRecord(effect.key, effect.bytes, Number.POSITIVE_INFINITY)
           this.#world.after(VERIFY_MS, () =>
-            this.#give(number, { kind: 'verified', task: effect.task, item }),
+            this.#dispatch(number, { kind: 'verified', task: effect.task, item }),
           )
           break
         }
 
         case 'found':
-          this.#asked.get(effect.lookup)?.found(effect.item)
+          this.#listeners.get(effect.lookup)?.found(effect.item)
           break
 
         case 'done':
-          this.#asked.get(effect.lookup)?.done(effect.result)
-          this.#asked.delete(effect.lookup)
+          this.#listeners.get(effect.lookup)?.done(effect.result)
+          this.#listeners.delete(effect.lookup)
           break
 
         case 'wanted':
           if (this.#hasEdge) {
-            this.#meets(number, this.#places.inBuckets(number, effect.buckets))
+            this.#linkLater(number, this.#places.inBuckets(number, effect.buckets))
           }
           break
 
@@ -325,14 +330,14 @@ export class Crowd {
       }
     }
 
-    this.#rearms(peer)
+    this.#setAlarm(peer)
   }
 
   /**
    * Reschedules the peer's alarm only if it would otherwise fire too late, because an early alarm
    * is harmless.
    */
-  #rearms(peer: Peer): void {
+  #setAlarm(peer: Peer): void {
     const atMs = peer.machine?.wakeAtMs
     if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) {
       return
@@ -344,14 +349,14 @@ export class Crowd {
 
       const dueMs = peer.machine?.wakeAtMs
       if (dueMs !== undefined && dueMs <= this.#world.nowMs) {
-        this.#give(peer.number, { kind: 'wake' })
+        this.#dispatch(peer.number, { kind: 'wake' })
       } else {
-        this.#rearms(peer)
+        this.#setAlarm(peer)
       }
     })
   }
 
-  #sends(from: number, to: number, bytes: Uint8Array): void {
+  #send(from: number, to: number, bytes: Uint8Array): void {
     this.messages++
     const carriesRecord = bytes[0] === MESH_FRAME.record || bytes[0] === MESH_FRAME.store
     this.bytes += bytes.length + (carriesRecord ? REAL_RECORD_BYTES : 0)
@@ -365,9 +370,9 @@ export class Crowd {
       }
 
       if (peer.machine === undefined) {
-        this.#cheats(to, from, bytes)
+        this.#answerMaliciously(to, from, bytes)
       } else {
-        this.#give(to, { kind: 'message', neighbour: from, bytes })
+        this.#dispatch(to, { kind: 'message', neighbour: from, bytes })
       }
     })
   }
@@ -376,14 +381,14 @@ export class Crowd {
    * Responds as a malicious node. A lying node denies having a record or returns a forged one, and
    * confirms copies that it did not store.
    */
-  #cheats(liar: number, from: number, bytes: Uint8Array): void {
+  #answerMaliciously(liar: number, from: number, bytes: Uint8Array): void {
     const message = tryDecodeMesh(bytes)
     if (message === undefined) {
       return
     }
 
     if (message.kind === 'ping') {
-      return this.#sends(liar, from, encodeMesh({ kind: 'pong', token: message.token }))
+      return this.#send(liar, from, encodeMesh({ kind: 'pong', token: message.token }))
     }
 
     if (!isRequest(message) || this.#options.malice === 'drops') {
@@ -398,6 +403,6 @@ export class Crowd {
           ? ({ kind: 'record', token, hops: 3, bytes: forgedRecord(key) } as const)
           : ({ kind: 'nodes', token, hops: 3, nodes: [] } as const)
 
-    this.#sends(liar, from, encodeMesh(answer))
+    this.#send(liar, from, encodeMesh(answer))
   }
 }

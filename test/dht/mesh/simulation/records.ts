@@ -17,7 +17,7 @@ const TRUE = 0x74
 const FALSE = 0x66
 const BYTES = 32 + 3
 
-export function recordOf(
+export function fakeRecord(
   key: Uint8Array,
   version: number,
   isFinal: boolean,
@@ -27,7 +27,7 @@ export function recordOf(
   bytes.set(key)
   bytes.set([version, isFinal ? 1 : 0, TRUE], 32)
 
-  return checkedOf(bytes, expiresAtMs)
+  return toVerifiedItem(bytes, expiresAtMs)
 }
 
 /** Returns a forged record with the right key, the highest version and no signature. */
@@ -39,17 +39,17 @@ export function forgedRecord(key: Uint8Array): Uint8Array {
   return bytes
 }
 
-export function checks(
+export function verifyFakeRecord(
   key: Uint8Array,
   bytes: Uint8Array,
   expiresAtMs: number,
 ): VerifiedItem | undefined {
   const isTrue =
     bytes.length === BYTES && bytes[34] === TRUE && equalBytes(bytes.subarray(0, 32), key)
-  return isTrue ? checkedOf(bytes.slice(), expiresAtMs) : undefined
+  return isTrue ? toVerifiedItem(bytes.slice(), expiresAtMs) : undefined
 }
 
-function checkedOf(bytes: Uint8Array, expiresAtMs: number): VerifiedItem {
+function toVerifiedItem(bytes: Uint8Array, expiresAtMs: number): VerifiedItem {
   return {
     bytes,
     expiresAtMs,

@@ -12,14 +12,14 @@ const SCALE_MS = 12 * 60_000
 /** The mean of a Weibull distribution with k = 0.5: λ Γ(3). */
 const MEAN_MS = 2 * SCALE_MS
 
-export interface Life {
+export interface PeerSession {
   readonly node: Uint8Array
   readonly fromMs: number
   readonly untilMs: number
   readonly malicious: boolean
 }
 
-export interface LivesOptions {
+export interface PeerSessionOptions {
   /** Approximate number of peers that are online at any moment. */
   readonly peers: number
   /** New peers arrive until this time. */
@@ -35,14 +35,14 @@ export interface LivesOptions {
  * Peers are numbered in the order of their node ids, so those that share a prefix form a contiguous
  * range.
  */
-export class Lives {
-  readonly all: readonly Life[]
+export class PeerSessions {
+  readonly all: readonly PeerSession[]
   readonly #there: Uint8Array
 
-  constructor(random: Random, options: LivesOptions) {
-    const lives: Life[] = []
+  constructor(random: Random, options: PeerSessionOptions) {
+    const sessions: PeerSession[] = []
     const add = (fromMs: number, untilMs: number) =>
-      lives.push({
+      sessions.push({
         node: random.bytes(32),
         fromMs,
         untilMs,
@@ -68,12 +68,12 @@ export class Lives {
       for (let i = 0; i < options.sybilsOfEach; i++) {
         const node = key.slice()
         node.set(random.bytes(26), 6)
-        lives.push({ node, fromMs: 0, untilMs: Number.POSITIVE_INFINITY, malicious: true })
+        sessions.push({ node, fromMs: 0, untilMs: Number.POSITIVE_INFINITY, malicious: true })
       }
     }
 
-    this.all = lives.sort((a, b) => compare(a.node, b.node))
-    this.#there = new Uint8Array(lives.length)
+    this.all = sessions.sort((a, b) => compare(a.node, b.node))
+    this.#there = new Uint8Array(sessions.length)
   }
 
   arrives(peer: number): void {
@@ -89,12 +89,12 @@ export class Lives {
   }
 
   wasThere(peer: number, ms: number): boolean {
-    const { fromMs, untilMs } = this.all[peer] as Life
+    const { fromMs, untilMs } = this.all[peer] as PeerSession
     return fromMs <= ms && ms < untilMs
   }
 
   node(peer: number): Uint8Array {
-    return (this.all[peer] as Life).node
+    return (this.all[peer] as PeerSession).node
   }
 
   /**
