@@ -44,7 +44,9 @@ export async function liar(
 
   // Take over the stream handler, because the peer's real DHT would otherwise answer these streams
   // correctly once it loads.
-  Object.assign(host, { onStream: () => onStream((stream) => void serve(stream).catch(() => {})) })
+  Object.assign(host.peers, {
+    onStream: () => onStream((stream) => void serve(stream).catch(() => {})),
+  })
   await peer.waypost.join(room)
   await peer.dht.provide(cid)
 
