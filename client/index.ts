@@ -35,6 +35,8 @@ export type {
   PeerId,
   PeerState,
   PersistentIdentity,
+  PresenceEvents,
+  PresenceScope,
   Priority,
   Receipt,
   Room,

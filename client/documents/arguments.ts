@@ -2,24 +2,29 @@
 
 import * as Y from 'yjs'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { checkOptions } from '../core/index.ts'
+import { mergePresence } from '../core/internals.ts'
 import type { DocumentOptions } from './api.ts'
 import { type DocumentUrl, parseUrl } from './document-url.ts'
 
+/** A log entry has 16 bits for the version. */
+const VERSION_MAX = 0xffff
+
 /** What the application has asked to open. The URL of a room's document has a `room` too. */
-export interface Target {
+export interface DocumentTarget {
   readonly name?: string
   readonly url?: DocumentUrl
   readonly room?: string | undefined
 }
 
-export function targetOf(document: unknown): Target {
+export function parseTarget(document: unknown): DocumentTarget {
   if (typeof document === 'string' && document !== '') {
     const url = parseUrl(document)
     return url === undefined ? { name: document } : { url, room: url.room }
   }
 
-  const room = (document as Target | undefined)?.room
+  const room = (document as DocumentTarget | undefined)?.room
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(
       "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
@@ -29,10 +34,20 @@ export function targetOf(document: unknown): Target {
   return { room }
 }
 
-export type Settings = ReturnType<typeof checkSettings>
+/** The options of `openDocument()`, with their defaults. */
+export type DocumentSettings = ReturnType<typeof checkSettings>
 
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
-  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
+  const known = [
+    'password',
+    'doc',
+    'initial',
+    'version',
+    'listed',
+    'presence',
+    'timeoutMs',
+    'signal',
+  ]
   checkOptions('openDocument', options, known)
 
   const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
@@ -54,7 +69,7 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
     throw new TypeError('openDocument: initial must be a function')
   }
 
-  if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff) {
+  if (!Number.isInteger(schema) || schema < 0 || schema > VERSION_MAX) {
     throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
   }
 
@@ -62,5 +77,10 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
     throw new TypeError('openDocument: listed must be a boolean')
   }
 
+  if (options.presence !== undefined) {
+    mergePresence({}, options.presence, DOCUMENT_PRESENCE_BYTES_MAX) // Throws if it is invalid.
+  }
+
+  // A URL names an existing document, which needs no initial content.
   return { options, password, doc, initial: url ? undefined : initial, schema, listed }
 }

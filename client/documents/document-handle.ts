@@ -6,35 +6,36 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import {
-  type Handle,
-  loadCode,
-  type OpenHandle,
-  type Resource,
-  type Waypost,
-} from '../core/index.ts'
+import type { OpenHandle, Resource } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
+import {
+  type ClientDocument,
+  createDocumentApi,
+  type DocumentApi,
+  type DocumentSource,
+  documentsOfHandles,
+} from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-export type DocumentApi = Omit<SharedDocument, keyof Handle>
-
 /** The document that most recently used each Y.Doc. */
-const users = new WeakMap<object, SyncedDocument>()
+const documentsByDoc = new WeakMap<object, SyncedDocument>()
 
 /**
+ * Keeps the handles' state in step with the document, and closes the document with the last handle.
+ *
  * `ownsDoc` is false if the application supplied the Y.Doc. It may go on using such a Y.Doc after
  * the document has closed.
  */
-export function reportTo(
+export function connectHandles(
   resource: Resource<DocumentEvents>,
   document: SyncedDocument,
   ownsDoc: boolean,
 ): void {
   const { doc } = document
   document.hasHandles = true
-  users.set(doc, document)
+  documentsByDoc.set(doc, document)
 
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
@@ -43,11 +44,14 @@ export function reportTo(
       return
     }
 
-    const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
-    resource.setState(
-      document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting,
-      document.error,
-    )
+    if (document.hasEnded) {
+      resource.setState('closed', document.error)
+    } else if (document.synced) {
+      resource.setState('connected', document.error)
+    } else {
+      const hasConnectedBefore = resource.state !== 'connecting'
+      resource.setState(hasConnectedBefore ? 'reconnecting' : 'connecting', document.error)
+    }
   }
 
   const reportLateEdit = (
@@ -62,7 +66,7 @@ export function reportTo(
 
     doc.off('update', reportLateEdit)
 
-    if (users.get(doc) === document) {
+    if (documentsByDoc.get(doc) === document) {
       reportUncaught(resource.closedError())
     }
   }
@@ -70,7 +74,12 @@ export function reportTo(
   document.on('status', report)
   report()
   doc.once('destroy', () => void resource.end())
-  resource.onEnd = () => document.close(() => ownsDoc && doc.on('update', reportLateEdit))
+  resource.onEnd = () =>
+    document.close(() => {
+      if (ownsDoc) {
+        doc.on('update', reportLateEdit)
+      }
+    })
 
   if (resource.closed.aborted) {
     void resource.onEnd()
@@ -99,65 +108,30 @@ export function reportLossOnClose(
   return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
 }
 
-export function apiOf(
-  documents: OpenDocuments,
-  document: SyncedDocument,
+export function createHandleApi(
+  opened: ClientDocument,
   handle: OpenHandle<DocumentEvents>,
 ): DocumentApi {
-  const api: DocumentApi = {
-    id: document.id,
-    doc: document.doc,
-    awareness: document.awareness,
-    url: document.url,
+  const { document } = opened
+  const { id, doc, url, presence } = document
+  const source: DocumentSource = {
+    id,
+    doc,
+    url,
+    presence,
+    opened,
     get role() {
       return document.role
-    },
-    get synced() {
-      return document.synced && !handle.signal.aborted
     },
     get saved() {
       return document.saved
     },
-    members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
-    ...handle.guard(
-      { versionAt: document.versionAt.bind(document), restore: document.restore.bind(document) },
-      { versionAt: 1, restore: 1 },
-    ),
-    ...handle.guard(attachmentCalls(documents.host.waypost, document), { attach: 1, detach: 1 }),
-    // This is not guarded, so that it shares the time that `close()` gives the last edits.
-    async sync(options) {
-      handle.signal.throwIfAborted()
-      await document.sync(options)
-    },
-    // These two calls close the handle themselves, so `guard` would abort them.
-    async delete(options) {
-      handle.signal.throwIfAborted()
-      await document.delete(options)
-      await documents.erased
-    },
-    discardUnsent: () => documents.discardUnsent(document),
   }
 
+  const api = createDocumentApi(source, handle)
+  documentsOfHandles.set(api, opened)
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
-  return api
-}
 
-function attachmentCalls(
-  waypost: Waypost,
-  document: SyncedDocument,
-): Pick<SharedDocument, 'attach' | 'detach'> {
-  const load = () => loadCode(() => import('./attachments.ts'))
-  return {
-    async attach(file, options) {
-      const { upload, restore, ownerOf } = await load()
-      return file instanceof Blob
-        ? upload(waypost, file, options, ownerOf(document))
-        : restore(waypost, file, options, ownerOf(document))
-    },
-    async detach(attachment, options) {
-      const { remove, ownerOf } = await load()
-      return remove(waypost, attachment, options, ownerOf(document))
-    },
-  }
+  return api
 }

@@ -9,10 +9,19 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
-import { getConnectivity, getRooms, openTabChannel } from '../core/internals.ts'
-import type { SyncPeer } from './peer-sync.ts'
+import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
+import {
+  contactOf,
+  getConnectivity,
+  getExtensions,
+  getRooms,
+  openTabChannel,
+} from '../core/internals.ts'
+import { OTHER_TABS, type SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
+
+/** The members' room is named after the first 22 characters of the tag, which hold 132 bits. */
+const ROOM_NAME_LENGTH = 22
 
 export class PeerLinks {
   readonly #host: FeatureHost
@@ -34,14 +43,17 @@ export class PeerLinks {
     await replica.log.idle
 
     if (replica.membership.room !== undefined) {
-      return new PeerLinks(host, replica, await host.suite.hash.sha256(utf8(replica.id)))
+      const tag = await host.suite.hash.sha256(utf8(replica.id))
+      return new PeerLinks(host, replica, tag)
     }
 
     const firstKey = replica.membership.epochs[0]?.readKey
-    return (
-      firstKey &&
-      new PeerLinks(host, replica, await deriveDocumentKey(host.suite, firstKey, 'room'))
-    )
+    if (firstKey === undefined) {
+      return undefined
+    }
+
+    const tag = await deriveDocumentKey(host.suite, firstKey, 'room')
+    return new PeerLinks(host, replica, tag)
   }
 
   private constructor(host: FeatureHost, replica: Replica, tag: Uint8Array) {
@@ -59,7 +71,7 @@ export class PeerLinks {
     }
 
     const peer = {
-      name: '',
+      name: OTHER_TABS,
       id: host.self.bytes,
       denied: () => 0,
       send: (message: Uint8Array) => this.#tabs?.postMessage(message),
@@ -84,12 +96,14 @@ export class PeerLinks {
 
     // A failed send is harmless: the log gets every edit too, and peers compare their states when
     // they reconnect.
-    const send = (message: Uint8Array) =>
-      void this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
+    const send = (message: Uint8Array) => {
+      this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
+    }
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
       denied: () => this.#deniedTo(endpoint),
+      contact: () => this.#describe(endpoint),
       send,
     }
 
@@ -125,9 +139,17 @@ export class PeerLinks {
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
+  /** The members' room does not name users, but this device may have looked the peer up. */
+  #describe({ id, connectionId }: Endpoint): Contact {
+    const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
+    return member?.id === id
+      ? contactOf(member)
+      : { id, userId: getExtensions(this.#host).userOfKey?.(id) }
+  }
+
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     if (this.#replica.membership.room !== undefined) {
-      const current = this.#roomMembers.find((each) => each.connectionId === connectionId)
+      const current = this.#roomMembers.find((member) => member.connectionId === connectionId)
       return current?.id === id ? (current.access?.denied ?? 0) : undefined
     }
 
@@ -147,18 +169,18 @@ export class PeerLinks {
    * member.
    */
   #memberChanged(endpoint: Endpoint, isMember: boolean): void {
-    const peer = this.#peers.get(endpoint.connectionId)
-    if (isMember) {
-      this.#members.set(endpoint.connectionId, endpoint)
-    } else {
-      this.#members.delete(endpoint.connectionId)
+    const { connectionId } = endpoint
+    if (!isMember) {
+      this.#members.delete(connectionId)
+      this.#replica.presenceSync.routeClosed(connectionId)
+      return
     }
 
-    if (!isMember) {
-      this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
-    }
+    this.#members.set(connectionId, endpoint)
+
     // Restart the exchange, because we have ignored the peer's messages so far.
-    else if (peer !== undefined) {
+    const peer = this.#peers.get(connectionId)
+    if (peer !== undefined) {
       this.#replica.peers.greet(peer)
     }
   }
@@ -182,7 +204,7 @@ export class PeerLinks {
         code.joinMemberRoom(
           this.#host,
           this.#replica,
-          toBase64url(this.#tag).slice(0, 22),
+          toBase64url(this.#tag).slice(0, ROOM_NAME_LENGTH),
           (endpoint, isMember) => this.#memberChanged(endpoint, isMember),
         ),
       )

@@ -4,7 +4,7 @@
 // update.
 //
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an
-// update requires a writer's role and the `send` right, and awareness requires the `presence`
+// update requires a writer's role and the `send` right, and presence requires the `presence`
 // right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
 // whose rights are not known (peer-links.ts decides that).
 //
@@ -14,20 +14,21 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
+import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import type { Contact } from '../core/index.ts'
 import type { Membership } from './membership.ts'
-import type { DocumentPresence } from './presence.ts'
+import type { OwnState, PresenceSync } from './presence-sync.ts'
+
+/** The name of the single peer that stands for all other tabs of this identity. */
+export const OTHER_TABS = ''
 
 export interface SyncPeer {
-  /**
-   * The peer's connection id. All other tabs of this identity are treated as a single peer with an
-   * empty name.
-   */
+  /** The peer's connection id, or `OTHER_TABS`. */
   readonly name: string
   /** The peer's id, as authenticated by the link. */
   readonly id: Uint8Array
@@ -36,13 +37,15 @@ export interface SyncPeer {
    * not known.
    */
   denied(): number | undefined
+  /** The peer as the application sees it. This identity's other tabs have none. */
+  contact?(): Contact
   send(message: Uint8Array): void
 }
 
 export interface PeerSyncOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
-  readonly presence: DocumentPresence
+  readonly presence: PresenceSync
   /** Returns false if the document has local edits that this client is not allowed to append. */
   mayShare(): boolean
   /** Returns the current date, which is used to expire invitations. */
@@ -51,13 +54,18 @@ export interface PeerSyncOptions {
   apply(update: Uint8Array, from: SyncPeer): void
 }
 
-type Message =
+type SyncMessage =
   | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
-  | { kind: 'update' | 'awareness'; epoch: number; roster: Uint8Array[]; sealed: Uint8Array }
+  | SealedMessage
 
-type Use = 'peer' | 'awareness'
+interface SealedMessage {
+  kind: 'update' | 'presence'
+  epoch: number
+  roster: Uint8Array[]
+  sealed: Uint8Array
+}
 
-interface PeerState {
+interface RemoteState {
   /**
    * The version of the peer's roster. Undefined until the peer reports that it has the document
    * open.
@@ -67,19 +75,29 @@ interface PeerState {
 }
 
 /** Returns false or throws if the message is malformed. */
-function isWellFormed(message: Message): boolean {
-  return 'stateVector' in message
-    ? Number.isInteger(message.version) && Y.decodeStateVector(message.stateVector).size >= 0
-    : Number.isInteger(message.epoch) &&
-        Array.isArray(message.roster) &&
-        [message.sealed, ...message.roster].every((bytes) => bytes instanceof Uint8Array)
+function isWellFormed(message: SyncMessage): boolean {
+  if ('stateVector' in message) {
+    Y.decodeStateVector(message.stateVector)
+    return Number.isInteger(message.version)
+  }
+
+  const { epoch, roster, sealed } = message
+  const isBytes = (value: unknown) => value instanceof Uint8Array
+  return (
+    Number.isInteger(epoch) && isBytes(sealed) && Array.isArray(roster) && roster.every(isBytes)
+  )
+}
+
+function hasRight(peer: SyncPeer, right: 'send' | 'presence'): boolean {
+  const denied = peer.denied()
+  return denied !== undefined && (denied & DENIED[right]) === 0
 }
 
 const EMPTY_UPDATE = Uint8Array.of(0, 0)
 
 export class PeerSync {
   readonly #options: PeerSyncOptions
-  readonly #peers = new Map<SyncPeer, PeerState>()
+  readonly #peers = new Map<SyncPeer, RemoteState>()
   #isOffline = false
   #isSuspended = false
 
@@ -94,14 +112,23 @@ export class PeerSync {
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isOffline || peer.name === '') {
+    if (this.#isOffline || peer.name === OTHER_TABS) {
       this.greet(peer)
     }
   }
 
   remove(peer: SyncPeer): void {
     this.#peers.delete(peer)
-    this.#options.presence.remove((sender) => sender === peer.name)
+    this.#options.presence.routeClosed(peer.name)
+  }
+
+  /** A removed member's link stays open, but its presence must not outlast its membership. */
+  hideFormerMembers(): void {
+    for (const peer of this.#peers.keys()) {
+      if (this.#findRole(peer) === undefined) {
+        this.#options.presence.routeClosed(peer.name)
+      }
+    }
   }
 
   /**
@@ -123,26 +150,27 @@ export class PeerSync {
     this.#isOffline = isOffline
 
     for (const peer of this.#peers.keys()) {
-      if (peer.name !== '') {
+      if (peer.name !== OTHER_TABS) {
         this.greet(peer)
       }
     }
   }
 
-  /**
-   * Forwards an update or an awareness state. Updates from the edge are not forwarded to other
-   * tabs, which have their own sockets. Awareness states are not sent to other tabs either, because
-   * a tab could not detect when the sender has crashed.
-   */
-  async forward(
-    kind: 'update' | 'awareness',
-    content: Uint8Array,
-    origin?: SyncPeer | 'edge',
-  ): Promise<void> {
-    const isForTabs = kind === 'update' && origin !== 'edge'
+  /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
+  async forwardUpdate(update: Uint8Array, origin?: SyncPeer | 'edge'): Promise<void> {
     for (const peer of this.#receivers) {
-      if (peer !== origin && (peer.name !== '' || isForTabs)) {
-        await this.#send(peer, kind, content)
+      const hasOwnCopy = peer === origin || (peer.name === OTHER_TABS && origin === 'edge')
+      if (!hasOwnCopy) {
+        await this.#sendUpdate(peer, update)
+      }
+    }
+  }
+
+  /** Other tabs get our presence only from the edge, because they could not tell if we crashed. */
+  async forwardPresence({ senderId, state }: OwnState): Promise<void> {
+    for (const peer of this.#receivers) {
+      if (peer.name !== OTHER_TABS) {
+        await this.#send(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
       }
     }
   }
@@ -151,17 +179,18 @@ export class PeerSync {
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
     const { doc, presence } = this.#options
     const state = this.#peers.get(peer)
-    if (state === undefined || this.#roleOf(peer) === undefined) {
+    if (state === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
-    const message = decodeCbor(bytes)[0] as Message
+    const message = decodeCbor(bytes)[0] as SyncMessage
     if (!unlessThrown(() => isWellFormed(message))) {
       throw new WireError('bad-value')
     }
 
     if ('stateVector' in message) {
-      Object.assign(state, { version: message.version, isOffline: message.isOffline })
+      state.version = message.version
+      state.isOffline = message.isOffline
 
       if (message.kind === 'hello') {
         this.greet(peer, 'answer')
@@ -171,10 +200,10 @@ export class PeerSync {
       const update = this.#options.mayShare()
         ? Y.encodeStateAsUpdate(doc, message.stateVector)
         : EMPTY_UPDATE
-      await this.#send(peer, 'update', update)
+      await this.#sendUpdate(peer, update)
 
       if (!this.#receivers.includes(peer)) {
-        presence.remove((sender) => sender === peer.name)
+        presence.routeClosed(peer.name)
       }
 
       return presence.announce()
@@ -184,44 +213,55 @@ export class PeerSync {
       await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
     }
 
-    const use = message.kind === 'update' ? 'peer' : 'awareness'
-    const content = await this.#open(use, message.epoch, message.sealed)
-    if (content === undefined) {
-      return
-    }
-
-    if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) {
-      return
-    }
-
-    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') {
-      this.#options.apply(content, peer)
-    }
-
-    if (use === 'awareness' && this.#receivers.includes(peer)) {
-      presence.receive(peer.name, content)
+    if (message.kind === 'update') {
+      await this.#receiveUpdate(peer, message)
+    } else {
+      await this.#receivePresence(peer, message)
     }
   }
 
-  async #open(use: Use, epoch: number, sealed: Uint8Array): Promise<Uint8Array | undefined> {
+  async #receiveUpdate(peer: SyncPeer, { epoch, sealed }: SealedMessage): Promise<void> {
+    const keys = this.#findKeys(epoch)
+    const isForGroup = this.#options.membership.group !== undefined
+    const update = await (isForGroup ? keys?.openLive(sealed) : keys?.open('peer', sealed))
+
+    const isWriter = (this.#findRole(peer) ?? 'read') !== 'read'
+    if (update !== undefined && isWriter && hasRight(peer, 'send')) {
+      this.#options.apply(update, peer)
+    }
+  }
+
+  async #receivePresence(peer: SyncPeer, { epoch, sealed }: SealedMessage): Promise<void> {
+    const sender = peer.contact?.()
+    if (sender === undefined) {
+      return
+    }
+
+    const state = await this.#findKeys(epoch)?.open(presenceUse(sender.id), sealed)
+    const isMember = this.#findRole(peer) !== undefined && this.#receivers.includes(peer)
+    if (state !== undefined && isMember && hasRight(peer, 'presence')) {
+      this.#options.presence.receive(peer.name, sender, state)
+    }
+  }
+
+  /** In a group, only the current keys count, because they are the only proof of membership. */
+  #findKeys(epoch: number): EpochKeys | undefined {
     const { group, epochs, keys } = this.#options.membership
-    if (group === undefined) {
-      return epochs[epoch]?.open(use, sealed)
-    }
-
-    // Only the current keys count, because they are the sender's only proof of membership.
-    return use === 'peer' ? keys?.openLive(sealed) : keys?.open(use, sealed)
+    return group === undefined ? epochs[epoch] : keys
   }
 
-  async #seal(use: Use, keys: EpochKeys, content: Uint8Array): Promise<Uint8Array> {
-    const { group, hasReaders } = this.#options.membership
-    if (group === undefined || use === 'awareness') {
-      return keys.seal(use, content)
-    }
+  #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
+    return this.#send(peer, 'update', async (keys) => {
+      const { group, hasReaders } = this.#options.membership
+      if (group === undefined) {
+        return keys.seal('peer', update)
+      }
 
-    return group.role === 'write' ? keys.sealLive(content, hasReaders) : NO_BYTES
+      return group.role === 'write' ? keys.sealLive(update, hasReaders) : NO_BYTES
+    })
   }
 
+  /** Applies the edge's rules for who may pass on a roster entry. */
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
     // A deletion erases this device's copy, so it must never be provisional.
     if (entry.kind === 'delete') {
@@ -231,25 +271,30 @@ export class PeerSync {
     // While we are connected, an admin's entry comes from the edge, which refuses those of a
     // removed device. A removal that we took from such a device could not be discarded again.
     if (needsSendRight(entry)) {
-      const isOnlySource = this.#isOffline || peer.name === ''
-      return isOnlySource && !((peer.denied() ?? ~0) & DENIED.send)
+      const isOnlySource = this.#isOffline || peer.name === OTHER_TABS
+      return isOnlySource && hasRight(peer, 'send')
     }
 
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
-    if (invitation === undefined || this.#roleOf(peer) === 'admin') {
+    if (invitation === undefined || this.#findRole(peer) === 'admin') {
       return true
     }
 
-    return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS
+    const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
+    return this.#options.dateMs() <= expiresAtMs
   }
 
+  /** The peers that have the document open, and that the edge does not connect us with. */
   get #receivers(): SyncPeer[] {
-    return [...this.#peers]
-      .filter(
-        ([{ name }, { version, isOffline }]) =>
-          version !== undefined && (name === '' || isOffline || this.#isOffline),
-      )
-      .map(([peer]) => peer)
+    const receivers: SyncPeer[] = []
+    for (const [peer, { version, isOffline }] of this.#peers) {
+      const needsLink = peer.name === OTHER_TABS || isOffline || this.#isOffline
+      if (version !== undefined && needsLink) {
+        receivers.push(peer)
+      }
+    }
+
+    return receivers
   }
 
   /**
@@ -257,14 +302,18 @@ export class PeerSync {
    * their proof of membership. An invitation has no role until it is used, or its holder could link
    * with the invitation's key, and so take part unlisted and after the expiry.
    */
-  #roleOf({ name, id, denied }: SyncPeer) {
-    if (denied() === undefined || (this.#isSuspended && name !== '')) {
+  #findRole({ name, id, denied }: SyncPeer) {
+    if (denied() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {
       return undefined
     }
 
     const { hasPassword, group, roster } = this.#options.membership
+    if (hasPassword || group !== undefined) {
+      return 'write'
+    }
+
     const slot = roster.find(id)
-    return hasPassword || group ? 'write' : slot?.invitation ? undefined : slot?.role
+    return slot?.invitation ? undefined : slot?.role
   }
 
   /**
@@ -273,7 +322,7 @@ export class PeerSync {
    */
   greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
-    if (this.#roleOf(peer) === undefined) {
+    if (this.#findRole(peer) === undefined) {
       return
     }
 
@@ -290,15 +339,19 @@ export class PeerSync {
    * Sends content along with the roster entries that the peer lacks, which may contain its next key
    * or a removal.
    */
-  async #send(peer: SyncPeer, kind: 'update' | 'awareness', content: Uint8Array): Promise<void> {
+  async #send(
+    peer: SyncPeer,
+    kind: SealedMessage['kind'],
+    seal: (keys: EpochKeys) => Promise<Uint8Array>,
+  ): Promise<void> {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
     const state = this.#peers.get(peer)
-    if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) {
+    if (keys === undefined || state === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
-    const sealed = await this.#seal(kind === 'update' ? 'peer' : kind, keys, content)
+    const sealed = await seal(keys)
     this.#post(peer, {
       kind,
       epoch,
@@ -309,7 +362,7 @@ export class PeerSync {
     state.version = Math.max(state.version ?? 0, roster.version)
   }
 
-  #post(peer: SyncPeer, message: Message): void {
+  #post(peer: SyncPeer, message: SyncMessage): void {
     peer.send(encodeCbor([message], 'message'))
   }
 }

@@ -1,8 +1,11 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload.
 
+import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
+import type { Claims } from '../core/base/declarations.ts'
 import { NO_BYTES } from '../core/base/units.ts'
+import { unlessThrown } from '../core/base/unless-thrown.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 
 /**
@@ -31,14 +34,14 @@ const TYPES = {
   readVersion: 0x87, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
   // Sent in both directions.
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
-  awareness: 0x89, // Same layout as `edit`.
+  presence: 0x89, // The same number; an encrypted state. The edge relays it as a RELAYED_PRESENCE.
   // Edge to client.
   //
   // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
   page: 0x90,
   denied: 0x91, // The edge's roster version; one byte, which is an index into DENIALS.
   result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
-  joined: 0x93, // The number of other sockets. The new socket receives this frame too.
+  joined: 0x93, // The number of other sockets; for the new socket itself, its own Sender.
   left: 0x94, // The address of the socket that closed.
   checkpointWanted: 0x95, // The seq of the checkpoint to replace, or 0.
   // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then
@@ -66,6 +69,7 @@ export const RESULTS = [
 ] as const
 export type RequestResult = (typeof RESULTS)[number]
 
+const FRAME_HEADER_BYTES = 5
 const FRAME = t.record({ kind: t.code(TYPES), number: t.u32, payload: t.rest })
 export type DocumentFrame = t.Infer<typeof FRAME>
 
@@ -74,10 +78,36 @@ export function documentFrame(
   number = 0,
   payload: Uint8Array = NO_BYTES,
 ) {
-  return t.encode(FRAME, { kind, number, payload }, 5 + payload.length)
+  return t.encode(FRAME, { kind, number, payload }, FRAME_HEADER_BYTES + payload.length)
 }
 
 export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
+
+/** Who is behind a socket: the peer that its pass proves, and the user that its token names. */
+export interface Sender {
+  readonly id: string
+  readonly userId?: string | undefined
+  readonly claims?: Claims | undefined
+}
+
+export const encodeSender = (sender: Sender) => utf8(JSON.stringify(sender))
+
+/** Returns undefined if the bytes are empty or malformed. */
+export function parseSender(bytes: Uint8Array): Sender | undefined {
+  if (bytes.length === 0) {
+    return undefined
+  }
+
+  const sender = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
+  const hasValidUser = sender?.userId === undefined || typeof sender.userId === 'string'
+  return typeof sender?.id === 'string' && hasValidUser ? sender : undefined
+}
+
+export const RELAYED_PRESENCE = t.record({
+  /** An encoded Sender. It is empty if all receivers have had it before. */
+  sender: t.sized(t.rest, t.u16),
+  sealed: t.rest,
+})
 
 const hash = t.bytes(SIZES.hash)
 
@@ -123,19 +153,22 @@ export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
   readonly isFinal?: boolean
 }
 
+const PAGE_FLAGS = { last: 1, restart: 2, final: 4 } as const
+
 export function pageFrame(page: LogPage) {
-  const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0) | (page.isFinal ? 4 : 0)
-  return documentFrame('page', 0, t.encode(PAGE, { ...page, flags }))
+  const last = page.isLast ? PAGE_FLAGS.last : 0
+  const restart = page.isRestart ? PAGE_FLAGS.restart : 0
+  const final = page.isFinal ? PAGE_FLAGS.final : 0
+
+  return documentFrame('page', 0, t.encode(PAGE, { ...page, flags: last | restart | final }))
 }
 
 export function parsePage(payload: Uint8Array): LogPage {
-  const { flags, ...page } = t.decode(PAGE, payload)
-  return {
-    ...page,
-    isLast: (flags & 1) !== 0,
-    isRestart: (flags & 2) !== 0,
-    ...((flags & 4) !== 0 && { isFinal: true }),
-  }
+  const { flags, ...fields } = t.decode(PAGE, payload)
+  const has = (flag: number) => (flags & flag) !== 0
+
+  const page = { ...fields, isLast: has(PAGE_FLAGS.last), isRestart: has(PAGE_FLAGS.restart) }
+  return has(PAGE_FLAGS.final) ? { ...page, isFinal: true } : page
 }
 
 /** A part of an earlier version. The last page has no entries. */

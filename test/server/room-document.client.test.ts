@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -275,7 +275,9 @@ it("syncs over the room's direct links while the edge is down", async () => {
   await expect.poll(() => writer.waypost.status().links.map(({ via }) => via)).toEqual(['direct'])
 
   proxy.refuse()
-  await expect.poll(() => writer.document.synced || reader.document.synced).toBe(false)
+  await expect
+    .poll(() => writer.document.state === 'connected' || reader.document.state === 'connected')
+    .toBe(false)
   body(writer.document).insert(0, 'direct')
   await shows(reader.document, 'direct')
   await writer.document.discardUnsent() // Or closing would wait for the edge.

@@ -2,8 +2,9 @@
 // index into the room's member table. The session bytes prevent frames for a former member from
 // reaching the next member that gets the same slot.
 
-export function addressOf(slot: number, session: Uint8Array): number {
-  return ((slot << 16) | ((session[0] ?? 0) << 8) | (session[1] ?? 0)) >>> 0
+export function memberAddress(slot: number, session: Uint8Array): number {
+  const sessionTag = ((session[0] ?? 0) << 8) | (session[1] ?? 0)
+  return ((slot << 16) | sessionTag) >>> 0
 }
 
 export function slotOf(address: number): number {

@@ -13,7 +13,7 @@ import type { getFeatureHost } from '../../../client/core/index.ts'
 import type { getEdges } from '../../../client/core/internals.ts'
 import type * as Tokens from '../../../client/create-token.ts'
 import type { moveDocuments } from '../../../client/document-mover.ts'
-import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
+import type { syncClosedDocuments } from '../../../client/documents/closed-documents.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
 import type * as DocumentUrls from '../../../client/documents/document-url.ts'
 import type * as Documents from '../../../client/documents/index.ts'
@@ -60,7 +60,7 @@ const ENTRY = `
   export { getEdges } from './client/core/internals.ts'
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
-  export { syncClosedDocuments } from './client/documents/catalogue.ts'
+  export { syncClosedDocuments } from './client/documents/closed-documents.ts'
   export * from './client/documents/document-access.ts'
   export * from './client/documents/document-url.ts'
   export * as Y from 'yjs'
@@ -108,7 +108,7 @@ let compiling: ReturnType<typeof compileProduct> | undefined
  * const team = await startTeam()
  * const ada = await team.device('ada').open()
  * const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
- * await team.until(() => notes.synced)
+ * await team.until(() => notes.state === 'connected')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
   compiling ??= compileProduct(ENTRY, SIZES)
