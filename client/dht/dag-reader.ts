@@ -4,8 +4,8 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import { type ContentAddress, RAW, unreadableBlock } from './cids.ts'
+import { blockId } from '../../protocol/dht/block-exchange/frames.ts'
+import { type ContentAddress, RAW, unreadableBlockError } from './cids.ts'
 import type { Block, ReadNode } from './unixfs.ts'
 
 /**
@@ -129,15 +129,15 @@ class DagReader {
 
     this.#blockCount++
     if (this.#blockCount > CONTENT_BLOCKS_MAX) {
-      throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
+      throw tooLargeError(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
     }
 
     if (depth > TREE_DEPTH_MAX) {
-      throw unreadableBlock('nested too deeply')
+      throw unreadableBlockError('nested too deeply')
     }
 
     const isLeaf = address.codec === RAW
-    const earlier = this.#leaves.get(blockText(address.block))
+    const earlier = this.#leaves.get(blockId(address.block))
     if (isLeaf && earlier !== undefined && earlier.bytes === bytes) {
       this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.bytes)
       return this.#progress(earlier.bytes)
@@ -149,12 +149,12 @@ class DagReader {
     if (bytes === undefined) {
       this.#allocate(node.bytes)
     } else if (node.bytes !== bytes) {
-      throw unreadableBlock('not the size that its parent declares')
+      throw unreadableBlockError('not the size that its parent declares')
     }
 
     this.content.set(node.data, offset)
     if (isLeaf) {
-      this.#leaves.set(blockText(address.block), { offset, bytes: node.bytes })
+      this.#leaves.set(blockId(address.block), { offset, bytes: node.bytes })
     }
 
     const blockBytes = isLeaf ? this.content.subarray(offset, offset + node.bytes) : block
@@ -166,7 +166,7 @@ class DagReader {
 
   #allocate(bytes: number): void {
     if (bytes > CONTENT_BYTES_MAX) {
-      throw tooLarge(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
+      throw tooLargeError(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
     }
 
     this.content = new Uint8Array(bytes)
@@ -196,6 +196,6 @@ function toLeafNode(data: Uint8Array): ReadNode {
   return { data, children: [], bytes: data.length }
 }
 
-function tooLarge(what: string): WaypostError {
+function tooLargeError(what: string): WaypostError {
   return new WaypostError('too-large', `this CID refers to a file ${what}`)
 }

@@ -26,7 +26,7 @@ class EdgeCaller {
     this.#network = network
   }
 
-  async ask(request: ShardRequest): Promise<ShardAnswer> {
+  async execute(request: ShardRequest): Promise<ShardAnswer> {
     for (let moves = 0; moves < 16; moves++) {
       const leaf = this.leaves.leafOf(requestKey(request))
       this.asked.add(leaf)

@@ -69,7 +69,7 @@ type Call<Origin, Child> =
 
 /** A call that has not been answered yet, with what the parent has contributed to it so far. */
 interface PendingCall<Origin, Child> {
-  readonly of: Call<Origin, Child>
+  readonly call: Call<Origin, Child>
   readonly findings: Findings
   lookups: readonly ShardLookup[]
   rounds: number
@@ -195,8 +195,8 @@ export class ShardMachine<Origin, Child>
         this.#onRequests(input.origin, input.requests, nowMs)
         break
       case 'childLookups': {
-        const of = { kind: 'child', child: input.child, lookups: input.lookups } as const
-        this.#answerOrHold({ of, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
+        const call = { kind: 'child', child: input.child, lookups: input.lookups } as const
+        this.#answerOrHold({ call, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
         break
       }
       case 'parentAnswered':
@@ -240,8 +240,8 @@ export class ShardMachine<Origin, Child>
 
     const retryAfterMs = this.#load.refuse(requests, nowMs)
     if (retryAfterMs === undefined) {
-      const of = { kind: 'outside', origin, requests } as const
-      this.#answerOrHold({ of, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
+      const call = { kind: 'outside', origin, requests } as const
+      this.#answerOrHold({ call, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
     } else {
       this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
     }
@@ -253,47 +253,47 @@ export class ShardMachine<Origin, Child>
    * Answers the requests if no data is needed from the parent. If data is needed, it queries the
    * parent and holds the requests until the reply arrives.
    */
-  #answerOrHold(held: PendingCall<Origin, Child>, nowMs: number): void {
-    const { of } = held
+  #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
+    const { call } = pending
 
     // A child's keys are ours for as long as we have not split, so such a child is redirected.
     const isKnownLeaf = this.#parent !== 'unknown' && !this.isSplit
-    const hasMoved = of.kind === 'outside' ? this.isSplit : isKnownLeaf
+    const hasMoved = call.kind === 'outside' ? this.isSplit : isKnownLeaf
     if (hasMoved) {
-      return this.#reject(held, this.#moved())
+      return this.#reject(pending, this.#moved())
     }
 
     const hasParent = this.#parent !== 'drained'
-    const view = new RecordView(this.#store, this.#prefix, held.findings, hasParent, nowMs)
-    const missing = this.#missingLookups(of, view)
+    const view = new RecordView(this.#store, this.#prefix, pending.findings, hasParent, nowMs)
+    const missing = this.#missingLookups(call, view)
 
     // Only the parent's split proves that this shard is in use, unless it has split itself.
-    const isInUse = this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit)
+    const isInUse = this.#parent !== 'unknown' || (call.kind === 'child' && this.isSplit)
     if (missing.length === 0 && isInUse) {
-      return this.#answer(held, view, nowMs)
+      return this.#answer(pending, view, nowMs)
     }
 
-    const size = countRequests(of)
-    if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
-      return this.#reject(held)
+    const size = countRequests(call)
+    if (pending.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
+      return this.#reject(pending)
     }
 
-    held.rounds++
-    held.lookups = missing
+    pending.rounds++
+    pending.lookups = missing
 
     const token = this.#token++
-    this.#pendingCalls.set(token, held)
+    this.#pendingCalls.set(token, pending)
     this.#heldRequests += size
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups: missing })
   }
 
-  #missingLookups(of: Call<Origin, Child>, view: RecordView): ShardLookup[] {
-    if (of.kind === 'child') {
-      return of.lookups.filter((lookup) => view.isMissing(lookup))
+  #missingLookups(call: Call<Origin, Child>, view: RecordView): ShardLookup[] {
+    if (call.kind === 'child') {
+      return call.lookups.filter((lookup) => view.isMissing(lookup))
     }
 
     const missing = new Map<string, ShardLookup>()
-    for (const request of of.requests) {
+    for (const request of call.requests) {
       for (const lookup of view.missingFor(request)) {
         missing.set(lookupId(lookup), lookup)
       }
@@ -302,21 +302,21 @@ export class ShardMachine<Origin, Child>
     return [...missing.values()]
   }
 
-  #answer({ of }: PendingCall<Origin, Child>, view: RecordView, nowMs: number): void {
-    if (of.kind === 'child') {
-      const findings = of.lookups.map((lookup) => view.find(lookup))
+  #answer({ call }: PendingCall<Origin, Child>, view: RecordView, nowMs: number): void {
+    if (call.kind === 'child') {
+      const findings = call.lookups.map((lookup) => view.find(lookup))
       const isDrained =
         this.#parent === 'drained' && (this.#isDrained || this.#drainedAtMs <= nowMs)
       const answer = { kind: 'split', isDrained, findings } as const
-      this.#effects.push({ kind: 'answerChild', to: of.child, answer })
+      this.#effects.push({ kind: 'answerChild', to: call.child, answer })
       return
     }
 
-    const answers = this.#decide(of.requests, view, nowMs)
+    const answers = this.#decide(call.requests, view, nowMs)
     if (answers === undefined) {
-      this.#answerAll(of.origin, of.requests, refusal('internal', SHARD_RETRY_MS))
+      this.#answerAll(call.origin, call.requests, refusal('internal', SHARD_RETRY_MS))
     } else {
-      this.#effects.push({ kind: 'answer', to: of.origin, answers })
+      this.#effects.push({ kind: 'answer', to: call.origin, answers })
     }
   }
 
@@ -372,34 +372,34 @@ export class ShardMachine<Origin, Child>
    * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that
    * the parent is unreachable, or that too many requests are already waiting for the parent.
    */
-  #reject({ of }: PendingCall<Origin, Child>, moved?: Moved): void {
-    if (of.kind === 'outside') {
-      this.#answerAll(of.origin, of.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
+  #reject({ call }: PendingCall<Origin, Child>, moved?: Moved): void {
+    if (call.kind === 'outside') {
+      this.#answerAll(call.origin, call.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
     } else {
-      this.#effects.push({ kind: 'answerChild', to: of.child, answer: moved })
+      this.#effects.push({ kind: 'answerChild', to: call.child, answer: moved })
     }
   }
 
   // ---- the parent -------------------------------------------------------------------------------
 
   #onParentAnswer(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
-    const held = this.#pendingCalls.get(token)
-    if (held === undefined) {
+    const pending = this.#pendingCalls.get(token)
+    if (pending === undefined) {
       return
     }
 
     this.#pendingCalls.delete(token)
-    this.#heldRequests -= countRequests(held.of)
+    this.#heldRequests -= countRequests(pending.call)
 
     if (answer?.kind !== 'split') {
-      return this.#reject(held, answer)
+      return this.#reject(pending, answer)
     }
 
     if (this.#parent === 'unknown') {
       this.#parent = 'split'
     }
 
-    held.findings.add(held.lookups, answer.findings)
+    pending.findings.add(pending.lookups, answer.findings)
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
@@ -407,7 +407,7 @@ export class ShardMachine<Origin, Child>
       this.#markParentDrained()
     }
 
-    this.#answerOrHold(held, nowMs)
+    this.#answerOrHold(pending, nowMs)
     this.#splitIfDue(nowMs)
   }
 

@@ -71,26 +71,26 @@ export class Quota {
   }
 
   chargeHead(head: HeadRow, rows: number): void {
-    const uses = this.#findReferences(head.id) ?? { head, before: 0, current: 0 }
-    this.#heads.set(keyText(head.id), uses)
+    const references = this.#findReferences(head.id) ?? { head, before: 0, current: 0 }
+    this.#heads.set(keyText(head.id), references)
 
-    if (uses.current === 0) {
+    if (references.current === 0) {
       this.#charge(head.peer, 0, bytesOfRecord(head))
     }
 
-    uses.current += rows
+    references.current += rows
   }
 
   releaseHead(id: Uint8Array, rows: number): void {
-    const uses = this.#findReferences(id)
-    if (uses === undefined) {
+    const references = this.#findReferences(id)
+    if (references === undefined) {
       return
     }
 
-    uses.current -= rows
+    references.current -= rows
 
-    if (uses.current === 0) {
-      this.#charge(uses.head.peer, 0, -bytesOfRecord(uses.head))
+    if (references.current === 0) {
+      this.#charge(references.head.peer, 0, -bytesOfRecord(references.head))
     }
   }
 
@@ -142,9 +142,9 @@ export class Quota {
       return undefined
     }
 
-    const uses = { head, before: head.uses, current: head.uses }
-    this.#heads.set(key, uses)
-    return uses
+    const references = { head, before: head.uses, current: head.uses }
+    this.#heads.set(key, references)
+    return references
   }
 }
 

@@ -11,7 +11,7 @@ import {
   leadingBits,
   sharedBits,
 } from '../../../protocol/dht/key-space.ts'
-import { nearest } from '../../../protocol/dht/shard/record-view.ts'
+import { nearestKeys } from '../../../protocol/dht/shard/nearest-keys.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 import { cases } from '../../support/cases.ts'
 import { keyOf } from '../sample-records.ts'
@@ -60,7 +60,7 @@ describe('nearest-key search', () => {
           const wanted = all
             .filter((each) => hasPrefix(below, each))
             .sort((a, b) => compareDistance(a, b, target))
-          expect(nearest(below, target, limit, scan).map((each) => each.join())).toEqual(
+          expect(nearestKeys(below, target, limit, scan).map((each) => each.join())).toEqual(
             wanted.slice(0, limit).map((each) => each.join()),
           )
         },
@@ -72,7 +72,7 @@ describe('nearest-key search', () => {
   it('reads only a few more keys than it returns', () => {
     const { scan, seen } = scanOf(Array.from({ length: 2_000 }, (_, at) => keyOf(at, '0101')))
     for (let at = 0; at < 10; at++) {
-      expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
+      expect(nearestKeys('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
     }
 
     expect(seen.keys / 10).toBeLessThan(180)
