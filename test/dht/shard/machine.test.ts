@@ -35,8 +35,8 @@ function reasonOf(answer: ShardAnswer | undefined): string | undefined {
 
 function shard(config: ConstructorParameters<typeof World>[0] = {}) {
   const world = new World(config)
-  const ask = (...requests: Parameters<World['ask']>[1][]) => world.execute(ROOT, ...requests)
-  const one = (request: Parameters<World['ask']>[1]) => reasonOf(ask(request)[0])
+  const ask = (...requests: Parameters<World['execute']>[1][]) => world.execute(ROOT, ...requests)
+  const one = (request: Parameters<World['execute']>[1]) => reasonOf(ask(request)[0])
 
   return { world, ask, one }
 }
