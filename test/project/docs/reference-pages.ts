@@ -34,7 +34,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     first: 'openDocument SharedDocument DocumentMembers',
   },
   'waypost/users': {
-    intro: `Users, their devices, and the secrets from which identities are derived. ${guide('logins')}`,
+    intro: `Users, their devices, and the secrets from which identities are derived. ${guide('recovery')}`,
     first: 'findUser listDevices removeDevice',
   },
   'waypost/topics': {
