@@ -11,7 +11,7 @@ import { timeout } from 'hono/timeout'
 
 interface Env {
   readonly JWT_SECRET: string
-  readonly ORIGIN: string
+  readonly UPSTREAM_URL: string
   readonly LOGINS: RateLimit
   readonly IMAGES: ImagesBinding
 }
@@ -59,7 +59,7 @@ app.get('/hello/:name', (c) => {
 
 // Your origin behind the edge, with changed HTML.
 app.get('/origin/*', timeout(30_000), async (c) => {
-  const page = await proxy(c.env.ORIGIN + c.req.path.slice('/origin'.length))
+  const page = await proxy(c.env.UPSTREAM_URL + c.req.path.slice('/origin'.length))
 
   // The ETag is that of the unchanged page. With it, browsers would keep an old change.
   page.headers.delete('ETag')

@@ -23,7 +23,7 @@ beforeAll(async () => {
   await new Promise<void>((resolve) => origin.listen(0, '127.0.0.1', resolve))
   app = new ExampleApp('functions')
   const { port } = origin.address() as AddressInfo
-  app.write('.dev.vars', `JWT_SECRET=of-no-deployment\nORIGIN=http://127.0.0.1:${port}\n`)
+  app.write('.dev.vars', `JWT_SECRET=of-no-deployment\nUPSTREAM_URL=http://127.0.0.1:${port}\n`)
   browser = await TestBrowser.launch()
 })
 afterAll(async () => {
