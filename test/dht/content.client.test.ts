@@ -3,13 +3,19 @@
 import { encode as encodeNode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
 import { describe, expect, it } from 'vitest'
-import { type ContentAddress, cidOf, contentAddressOf, DAG_PB, RAW } from '../../client/dht/cids.ts'
+import {
+  type ContentAddress,
+  createCid,
+  DAG_PB,
+  parseContentAddress,
+  RAW,
+} from '../../client/dht/cids.ts'
 import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
 import { BLOCK_CHUNK_BYTES, type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
+import { blockId } from '../../protocol/dht/block-exchange/frames.ts'
 import { CONTENT_LENGTHS, noise } from './random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
@@ -23,14 +29,14 @@ class Shelf {
 
   put(blocks: readonly Block[]): this {
     for (const { address, bytes } of blocks) {
-      this.blocks.set(blockText(address.block), bytes)
+      this.blocks.set(blockId(address.block), bytes)
     }
 
     return this
   }
 
   async node(codec: number, bytes: Uint8Array): Promise<ContentAddress> {
-    const address = contentAddressOf('test', cidOf(codec, await hash.sha256(bytes)))
+    const address = parseContentAddress('test', createCid(codec, await hash.sha256(bytes)))
     this.put([{ address, bytes }])
     return address
   }
@@ -42,7 +48,7 @@ class Shelf {
   ) {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
-      const bytes = this.blocks.get(blockText(block))
+      const bytes = this.blocks.get(blockId(block))
       if (bytes === undefined) {
         throw new Error("the requested block is not in the test's store")
       }
@@ -71,16 +77,16 @@ describe('buildTree()', () => {
 
   it('stops when the signal is aborted', async () => {
     const stop = new AbortController()
-    const told: number[] = []
+    const progressEvents: number[] = []
     const cutting = buildTree(
       hash,
       noise(4 * K),
-      (done) => told.push(done) === 2 && stop.abort('enough'),
+      (done) => progressEvents.push(done) === 2 && stop.abort('enough'),
       stop.signal,
     )
 
     await expect(cutting).rejects.toBe('enough')
-    expect(told).toEqual([K, 2 * K])
+    expect(progressEvents).toEqual([K, 2 * K])
   })
 })
 
@@ -205,16 +211,16 @@ describe('readDag()', () => {
     const { root, blocks } = await ours(bytes)
     const shelf = new Shelf().put(blocks)
     const stop = new AbortController()
-    const told: (readonly [number, number])[] = []
+    const progressEvents: (readonly [number, number])[] = []
     const reading = shelf.read(root, stop.signal, (done, total) => {
-      told.push([done, total])
-      if (told.length === 10) {
+      progressEvents.push([done, total])
+      if (progressEvents.length === 10) {
         stop.abort('enough')
       }
     })
 
     await expect(reading).rejects.toBe('enough')
-    expect(told.slice(0, 2)).toEqual([
+    expect(progressEvents.slice(0, 2)).toEqual([
       [K, 100 * K],
       [2 * K, 100 * K],
     ])
