@@ -126,6 +126,13 @@ export class FrontServer {
   }
 
   #accept(client: Socket): void {
+    // A connection that has been reset has no address, but its request can still be read, and would
+    // escape the limits for each address. Node remembers an address that has been read once.
+    if (client.remoteAddress === undefined) {
+      client.destroy()
+      return
+    }
+
     client.on('error', (error) => this.#report("a client's connection failed", error))
     client.on('close', () => {
       this.#connections.delete(client)

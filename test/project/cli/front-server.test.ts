@@ -1,5 +1,6 @@
 // Tests the server in front of workerd with hostile clients, against a stand-in for workerd.
 
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -28,10 +29,14 @@ beforeEach(() => {
 
 async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
   const upstream: Socket[] = []
+  const requests: string[] = []
   const workerd = createServer((socket) => {
     upstream.push(socket)
     socket.on('error', () => socket.destroy())
-    socket.once('data', (bytes) => socket.write(ANSWERS[String(bytes).split(' ')[1] ?? ''] ?? ''))
+    socket.once('data', (bytes) => {
+      requests.push(String(bytes))
+      socket.write(ANSWERS[String(bytes).split(' ')[1] ?? ''] ?? '')
+    })
   })
 
   await once(workerd.listen(0, '127.0.0.1'), 'listening')
@@ -70,7 +75,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
     return socket
   }
 
-  return { upstream, send, exchange, hold }
+  return { port, upstream, requests, send, exchange, hold }
 }
 
 const until = (isDone: () => boolean) =>
@@ -106,6 +111,20 @@ it.each([
 
   await until(() => socket.closed || upstream.length > 0)
   expect(upstream.length).toBe(0)
+})
+
+// The edge does not limit requests without an address.
+it('does not forward a request whose connection was reset before its address was known', async () => {
+  const { port, requests, exchange } = await start()
+  const program = `
+    const socket = require('node:net').connect(${port}, '127.0.0.1')
+    socket.write(${JSON.stringify(head('GET /held'))}, () => socket.resetAndDestroy())`
+
+  // The server cannot accept the connection while this call blocks.
+  execFileSync(process.execPath, ['-e', program])
+
+  await exchange(head('GET /'), '200 OK')
+  expect(requests).not.toContainEqual(expect.stringContaining('cf-connecting-ip: \r\n'))
 })
 
 it('survives odd answers, and logs each kind of failure only once', async () => {
