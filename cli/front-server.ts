@@ -18,12 +18,14 @@ import {
 } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
 import { type Duplex, pipeline, type Writable } from 'node:stream'
+import { CoalescingRequest } from './coalescing-request.ts'
 import { CommandError } from './command-error.ts'
 import { HttpConnections } from './http-connections.ts'
 import { ThrottledLog } from './throttled-log.ts'
 import { MessagePool } from './unfinished-messages.ts'
 
 const SERVER_OPTIONS = {
+  IncomingMessage: CoalescingRequest,
   headersTimeout: 15_000,
   // The edge has its own deadlines for bodies, and an application may accept long uploads.
   requestTimeout: 0,

@@ -172,6 +172,29 @@ it('closes a connection whose body is still unfinished after the answer', async 
   expect(finished.socket.closed).toBe(false)
 })
 
+// A queued chunk takes hundreds of bytes of memory, however small it is.
+it('joins the tiny chunks of a body', async () => {
+  const { upstream, requests, hold } = await start()
+  const socket = await hold('Transfer-Encoding: chunked')
+  await until(() => requests.length > 0)
+
+  let body = ''
+  upstream[0]?.on('data', (bytes) => {
+    body += bytes
+  })
+
+  socket.write('1\r\nw\r\n')
+  await until(() => body.includes('w'))
+
+  const large = `30000\r\n${'y'.repeat(0x30000)}\r\n`
+  socket.write(`${'1\r\nx\r\n'.repeat(5_000)}${large}1\r\nz\r\n0\r\n\r\n`)
+  await until(() => body.endsWith('\r\n0\r\n\r\n'))
+
+  const chunks = body.match(/[w-z]+/g) ?? []
+  expect(chunks.join('')).toBe(`w${'x'.repeat(5_000)}${'y'.repeat(0x30000)}z`)
+  expect(chunks.length).toBeLessThan(200)
+})
+
 it('makes room by closing the HTTP connection with the oldest request', async () => {
   const { exchange } = await start({ httpConnectionsMax: 2 })
   const webSocket = await exchange(head('GET /socket', ...UPGRADE), '101')
