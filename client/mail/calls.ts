@@ -255,7 +255,7 @@ export class Calls {
         const recipient = this.#findInRooms(userId)
         if (isTemporary(error)) {
           // The user's own devices would never see what we sent to a tab without their identity.
-          return recipient && (await this.#isEphemeral(recipient.to)) ? undefined : recipient
+          return recipient && (await this.#hasDevice(recipient.to)) ? recipient : undefined
         }
 
         if (recipient === undefined) {
@@ -271,12 +271,13 @@ export class Calls {
     )
   }
 
-  async #isEphemeral(peer: PeerId): Promise<boolean> {
+  /** A peer that does not answer in time may be ephemeral, so it does not count. */
+  async #hasDevice(peer: PeerId): Promise<boolean> {
     const { port, links } = this.#context
     await links.greet(peer)
 
     const endpoint = port.endpointOf(peer)
-    return endpoint === undefined || links.isEphemeral(endpoint)
+    return endpoint !== undefined && links.hasDevice(endpoint)
   }
 
   /** If the directory fails, a room may still know the user, under the key that we remember. */

@@ -87,6 +87,10 @@ export class TabLinks {
     }
   }
 
+  hasDevice({ connectionId }: Endpoint): boolean {
+    return this.#greeted.get(connectionId)?.link?.device !== undefined
+  }
+
   isEphemeral({ connectionId }: Endpoint): boolean {
     return this.#greeted.get(connectionId)?.isEphemeral === true
   }

@@ -6,6 +6,7 @@ import { getFeatureHost } from '../../../client/core/index.ts'
 import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../../client/index.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { openWithSealingKey } from '../../../client/mail/next-login.ts'
+import { TabLinks } from '../../../client/mail/tab-links.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -450,6 +451,31 @@ describe('when the directory fails', () => {
     await Promise.all([first, second])
     expect(overheard).toEqual([])
     await expect.poll(bob.texts).toEqual(['first', 'second'])
+  })
+
+  it('mail does not go to a peer that is slow to say that it has no device', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const guest = await openClient(edge.url, withAccess(bob.user))
+    const overheard: unknown[] = []
+    guest.channel('dm').on('message', (text) => void overheard.push(text))
+
+    const greetings = vi.spyOn(TabLinks.prototype, 'send').mockImplementation(() => {})
+    const answers = vi.spyOn(TabLinks.prototype, 'markEphemeral')
+    const repair = breakDirectory()
+    await meet(ada, { waypost: guest })
+    const sent = ada.dm.send('Hi', { to: bob.user })
+    await expect.poll(() => reportOf(ada.waypost).mail?.outbox, { timeout: 10_000 }).toBe(1)
+
+    const links = greetings.mock.contexts[0] as TabLinks
+    const [endpoint, greeting] = greetings.mock.calls[0]!
+    greetings.mockRestore()
+    links.send(endpoint, greeting)
+    await expect.poll(() => answers.mock.calls.length).toBe(1)
+
+    repair()
+    await sent
+    expect(overheard).toEqual([])
+    await expect.poll(bob.texts).toEqual(['Hi'])
   })
 
   it('mail from a new sender waits in order, also across a reload, while other mail passes', async () => {
