@@ -28,7 +28,8 @@ export async function serveDashboard(
   path: string,
   env: AssetsEnv,
 ): Promise<Response | undefined> {
-  const [, name = '', extension = ''] = FILE_PATH.exec(path === '/' ? '/index.html' : path) ?? []
+  const filePath = path === '/' ? '/index.html' : path
+  const [, name = '', extension = ''] = FILE_PATH.exec(filePath) ?? []
   const contentType = CONTENT_TYPES.get(extension)
   if (contentType === undefined || !['GET', 'HEAD'].includes(request.method)) {
     return undefined

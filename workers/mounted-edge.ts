@@ -24,7 +24,7 @@ interface Configurable {
   configure?(option: unknown): unknown
 }
 
-interface Mounted {
+interface MountedEdge {
   fetch(request: Request, env: never, context: ExecutionContext): Promise<Response>
 }
 
@@ -33,12 +33,16 @@ export function edgeWith(
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[] = [],
 ) {
-  return ({ path = '/edge', authorize, ...others }: EdgeOptions = {}): Mounted => {
-    const worker = createEdge(withCore(configured(others, features, objectFeatures)), authorize)
+  return ({ path = '/edge', authorize, ...others }: EdgeOptions = {}): MountedEdge => {
+    const allFeatures = withCore(applyOptions(others, features, objectFeatures))
+    const worker = createEdge(allFeatures, authorize)
     const base = path.replace(/\/+$/, '')
+
     return {
       async fetch(request, env, context) {
         const url = new URL(request.url)
+
+        // The dashboard's relative URLs need the trailing slash.
         if (url.pathname === base && base !== '') {
           return Response.redirect(`${url.origin}${base}/${url.search}`, 308)
         }
@@ -57,14 +61,14 @@ export function edgeWith(
 /**
  * Passes each option to the feature of the same name, both in the Worker and in Durable Objects.
  */
-function configured(
+function applyOptions(
   options: Readonly<Record<string, unknown>>,
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[],
 ): Record<string, EdgeFeature> {
   const all: Record<string, EdgeFeature> = { ...features, ...exportedFeatures }
+
   for (const [name, option] of Object.entries(options)) {
-    const configure = all[name]?.configure
     if (name in OPTIONAL_FEATURES && !(name in all)) {
       throw new TypeError(
         `edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`,
@@ -72,13 +76,10 @@ function configured(
     }
 
     // A misspelt `authorize` must not leave the edge open.
+    const configure = all[name]?.configure
     if (configure === undefined) {
-      const known = [
-        'path',
-        'authorize',
-        ...Object.keys(all).filter((each) => all[each]?.configure),
-      ]
-
+      const configurable = Object.keys(all).filter((feature) => all[feature]?.configure)
+      const known = ['path', 'authorize', ...configurable]
       throw new TypeError(`edge: unknown option '${name}'; use ${known.join(' or ')}`)
     }
 

@@ -11,7 +11,7 @@ import {
   isAddressAllowed,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
-import { refusedSocketOf } from './core/refusal.ts'
+import { getRefusedSocket } from './core/refusal.ts'
 
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
@@ -39,7 +39,9 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       const headers = new Headers(request.headers)
       const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
       let address = bareAddress(headers.get('CF-Connecting-IP') ?? '')
-      if (isAddressAllowed(trusted, address)) {
+
+      const isFromProxy = isAddressAllowed(trusted, address)
+      if (isFromProxy) {
         if (headers.get('X-Forwarded-Proto') === 'https') {
           url.protocol = 'https:'
         }
@@ -72,13 +74,10 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       headers.set('X-Forwarded-For', address)
       headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
 
-      const response = await worker.fetch(
-        new Request(url, new Request(request, { headers })),
-        env,
-        context,
-      )
+      const rewritten = new Request(url, new Request(request, { headers }))
+      const response = await worker.fetch(rewritten, env, context)
 
-      const refused = refusedSocketOf(response)
+      const refused = getRefusedSocket(response)
       if (refused !== undefined) {
         context.waitUntil(dropUnlessClosed(refused, context))
       }

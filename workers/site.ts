@@ -15,6 +15,15 @@ const EDGE_PATH = /^\/edge(\/|$)/
 const API_PATH = /^\/(api|auth)(\/|$)/
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
+/**
+ * The site's own error page, or else the page of a single-page application. Cloudflare serves each
+ * page without its extension.
+ */
+const FALLBACK_PAGES = [
+  { path: '/404', status: 404 },
+  { path: '/', status: 200 },
+]
+
 export function site(edge: Handler, functions?: Handler) {
   if (functions !== undefined && typeof functions?.fetch !== 'function') {
     throw new TypeError(
@@ -28,27 +37,35 @@ export function site(edge: Handler, functions?: Handler) {
       if (EDGE_PATH.test(pathname)) {
         const response = await edge.fetch(request, env as never, context)
         // A response served from Cloudflare's cache would bypass the edge's access checks.
-        return withDefaults(response, { ...NO_STORE, 'Cloudflare-CDN-Cache-Control': 'no-store' })
+        return withDefaultHeaders(response, {
+          ...NO_STORE,
+          'Cloudflare-CDN-Cache-Control': 'no-store',
+        })
       }
 
       const response = (await functions?.fetch(request, env as never, context)) ?? notFound()
       const isUnanswered = response.status === 404 && !API_PATH.test(pathname) && !isHtml(response)
+      const fallback = isUnanswered ? await findFallback(request, env) : undefined
 
       // Cloudflare may cache a response that has no Cache-Control header.
-      return (isUnanswered && (await fallbackOf(request, env))) || withDefaults(response, NO_STORE)
+      return fallback ?? withDefaultHeaders(response, NO_STORE)
     },
   }
 }
 
-const notFound = () => new Response('Not found', { status: 404 })
-const isHtml = ({ headers }: Response) =>
-  headers.get('Content-Type')?.startsWith('text/html') === true
+function notFound(): Response {
+  return new Response('Not found', { status: 404 })
+}
+
+function isHtml({ headers }: Response): boolean {
+  return headers.get('Content-Type')?.startsWith('text/html') === true
+}
 
 /**
  * Returns the matching file, or a fallback page if the browser is navigating. A missing script or
  * image remains a 404.
  */
-async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
+async function findFallback(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
   if (method !== 'GET' && method !== 'HEAD') {
     return undefined
@@ -64,11 +81,7 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
     return undefined
   }
 
-  // Cloudflare serves each page without its extension.
-  for (const [path, status] of [
-    ['/404', 404],
-    ['/', 200],
-  ] as const) {
+  for (const { path, status } of FALLBACK_PAGES) {
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
     if (!page.ok) {
       continue
@@ -85,7 +98,10 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
   return undefined
 }
 
-function withDefaults(response: Response, defaults: Readonly<Record<string, string>>): Response {
+function withDefaultHeaders(
+  response: Response,
+  defaults: Readonly<Record<string, string>>,
+): Response {
   if (response.status === 101) {
     return response
   }

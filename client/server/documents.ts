@@ -43,7 +43,9 @@ export async function edit<Result>(
 
 export async function restore(transport: Transport, room: string, at: Date): Promise<void> {
   const earlier = await read(transport, { room, at })
-  const update = restoringUpdate(await read(transport, { room }), earlier)
+  const latest = await read(transport, { room })
+
+  const update = restoringUpdate(latest, earlier)
   if (update === undefined) {
     const problem = 'restoreDocument: the content is nested too deeply to replace'
     throw new WaypostError('too-large', problem, {
@@ -57,7 +59,12 @@ export async function restore(transport: Transport, room: string, at: Date): Pro
 /** Keeps the server from writing a log that it could neither read nor compact. */
 function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
   const bytes = log.reduce((sum, { length }) => sum + length, update.length)
-  if (bytes > GROWTH_BYTES_MAX && Y.decodeUpdate(update).structs.length > 0) {
+  if (bytes <= GROWTH_BYTES_MAX) {
+    return
+  }
+
+  const addsContent = Y.decodeUpdate(update).structs.length > 0
+  if (addsContent) {
     throw new WaypostError('too-large', "the edit would make the document's log too large", {
       hint: 'Delete content until it is under 16 MiB, in an edit that adds nothing.',
     })

@@ -10,10 +10,10 @@ export async function enrolFromSecrets(
   { users }: JobInput<'enrolUsers'>,
 ): Promise<undefined> {
   // A server that adds no users should not have to evaluate the cryptography.
-  const { publicIdentityOf } = await loadDeriveUser()
+  const { derivePublicIdentity } = await loadDeriveUser()
 
   for (const { userId, secret } of users) {
-    const identity = await publicIdentityOf(secret, transport.network)
+    const identity = await derivePublicIdentity(secret, transport.network)
     await transport.call('users', { userId, ...identity })
   }
 

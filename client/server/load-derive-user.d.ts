@@ -1,5 +1,5 @@
 // The types of load-derive-user.js.
 
 export function loadDeriveUser(): Promise<{
-  publicIdentityOf(secret: string, network: string): Promise<{ id: string; keys: string }>
+  derivePublicIdentity(secret: string, network: string): Promise<{ id: string; keys: string }>
 }>

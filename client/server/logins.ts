@@ -147,7 +147,7 @@ async function authorize(
   }
 
   if (loginAccess === undefined || loginAccess === null) {
-    return refusalOf('ended')
+    return refuseLogin('ended')
   }
 
   const { knownUsers, ...access } = loginAccess
@@ -161,30 +161,33 @@ async function authorize(
 
   const loggedInAtMs = access.loggedInAt?.getTime()
   const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
+
   const endsLogins = action !== 'connect' && action !== 'add-user'
   if (endsLogins && loggedInAtMs === undefined) {
-    return refusalOf('untracked')
+    return refuseLogin('untracked')
   }
 
   // Each action has its own allowance, so a thief with the same cookie cannot prevent signing out.
-  const login = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const bucket = JSON.stringify([transport.network, userId, loggedInAtMs, action])
   const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
-  const waitMs = requestsByLogin.takeOrWaitMs(login, rate, nowMs)
+  const waitMs = requestsByLogin.takeOrWaitMs(bucket, rate, nowMs)
   if (waitMs > 0) {
-    const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
-    return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
+    return tooManyRequests(waitMs)
   }
 
   const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
   if (outcome.kind === 'refused') {
-    return refusalOf(outcome.reason)
+    return refuseLogin(outcome.reason)
   }
 
-  if (action === 'sign-out' || action === 'sign-out-everywhere') {
-    await (action === 'sign-out'
-      ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
-      : signOutEverywhere(transport, userId, { isByServer: false }))
-    return new Response(null, { status: 204, headers: NO_STORE })
+  if (action === 'sign-out') {
+    await transport.call('sign-out', { userId, loggedInAtMs, nowMs })
+    return noContent()
+  }
+
+  if (action === 'sign-out-everywhere') {
+    await signOutEverywhere(transport, userId, { isByServer: false })
+    return noContent()
   }
 
   const { missingUserId = '' } = request
@@ -207,10 +210,19 @@ async function authorize(
     documents: access.documents,
     loggedInAtMs,
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
-    ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
 
-  return Response.json(grant, { headers: NO_STORE })
+  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, userId, outcome) : {}
+  return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
+}
+
+function noContent(): Response {
+  return new Response(null, { status: 204, headers: NO_STORE })
+}
+
+function tooManyRequests(waitMs: number): Response {
+  const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+  return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
 }
 
 /**
@@ -227,7 +239,8 @@ async function readRequest(request: Request): Promise<LoginRequest | Response> {
     return new Response(problem, { status: 405, headers: { ...NO_STORE, Allow: 'POST' } })
   }
 
-  if (!/^application\/json\s*(;|$)/i.test(request.headers.get('Content-Type') ?? '')) {
+  const isJson = /^application\/json\s*(;|$)/i.test(request.headers.get('Content-Type') ?? '')
+  if (!isJson) {
     return new Response(problem, { status: 415, headers: NO_STORE })
   }
 
@@ -239,9 +252,11 @@ async function readRequest(request: Request): Promise<LoginRequest | Response> {
 function parseRequest(text: string): LoginRequest | undefined {
   try {
     const { action, userId, wantsSecret, missingUserId = '' } = JSON.parse(text)
-    return LOGIN_ACTIONS.includes(action) && typeof missingUserId === 'string'
-      ? { action, userId, wantsSecret: wantsSecret === true, missingUserId }
-      : undefined
+    if (!LOGIN_ACTIONS.includes(action) || typeof missingUserId !== 'string') {
+      return undefined
+    }
+
+    return { action, userId, wantsSecret: wantsSecret === true, missingUserId }
   } catch {
     return undefined
   }
@@ -266,7 +281,7 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
   return isKnown
 }
 
-async function identitySecrets(
+async function deriveIdentitySecrets(
   { IDENTITY_SECRET }: Secrets,
   userId: string,
   { version, abandonedVersions }: Extract<VisitOutcome, { kind: 'admitted' }>,
@@ -275,10 +290,11 @@ async function identitySecrets(
     return {}
   }
 
-  const secretOf = (version: number) => createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  const deriveSecret = (version: number) =>
+    createIdentitySecret(IDENTITY_SECRET, { userId, version })
   return {
-    secret: await secretOf(version),
-    abandonedSecrets: await Promise.all(abandonedVersions.map(secretOf)),
+    secret: await deriveSecret(version),
+    abandonedSecrets: await Promise.all(abandonedVersions.map(deriveSecret)),
   }
 }
 
@@ -311,7 +327,7 @@ const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {
   untracked: { message: 'the server did not say when this login began', hint: NEEDS_LOGIN_TIME },
 }
 
-function refusalOf(reason: VisitRefusal): Response {
+function refuseLogin(reason: VisitRefusal): Response {
   const status = reason === 'ended' ? 401 : 403
   return Response.json(REFUSALS[reason], { status, headers: NO_STORE })
 }
@@ -357,7 +373,8 @@ function checkUserId(caller: string, userId: string): void {
 /** A login from the future would survive signing out everywhere. */
 function checkLoginTime(caller: string, loggedInAt: Date): void {
   const timeMs = loggedInAt instanceof Date ? loggedInAt.getTime() : Number.NaN
-  if (!(timeMs > 0 && timeMs <= Date.now() + CLOCK_SKEW_MS)) {
+  const isPlausible = timeMs > 0 && timeMs <= Date.now() + CLOCK_SKEW_MS
+  if (!isPlausible) {
     throw new TypeError(`${caller}: loggedInAt must be the Date at which the user logged in`)
   }
 }

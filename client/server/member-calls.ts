@@ -128,7 +128,7 @@ export function memberCalls(transport: Transport, env: object): MemberCalls {
     readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
     restoreDocument: (room, options) => restoreDocument(transport, room, options),
-    deleteDocument: async (room) => transport.run('deleteDocument', documentOf(room)),
+    deleteDocument: async (room) => transport.run('deleteDocument', checkDocumentVersion(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
 }
@@ -147,17 +147,20 @@ async function send(
 
   const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
   if (room !== undefined && userId === undefined) {
-    return { id: await server.transport.run('sendToRoom', { channel, message, room, options }) }
+    const id = await server.transport.run('sendToRoom', { channel, message, room, options })
+    return { id }
   }
 
   if (userId !== undefined && room === undefined) {
     checkUserId('send', userId)
-    return { id: await sendToUser(server, { channel, message, userId, options }) }
+    const id = await sendToUser(server, { channel, message, userId, options })
+    return { id }
   }
 
   throw new TypeError('send: `to` must be either { userId } or { room }')
 }
 
+/** Enrols the user first, if the user turns out to be unknown. */
 async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise<string> {
   try {
     return await server.transport.run('sendToUser', mail)
@@ -171,7 +174,10 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
   return server.transport.run('sendToUser', mail)
 }
 
-function documentOf(room: string, options: BackendVersionOptions = {}): JobInput<'readDocument'> {
+function checkDocumentVersion(
+  room: string,
+  options: BackendVersionOptions = {},
+): JobInput<'readDocument'> {
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
   }
@@ -179,7 +185,8 @@ function documentOf(room: string, options: BackendVersionOptions = {}): JobInput
   // A date in the wrong place must not silently name the latest version.
   const { at, ...unknown } = options
   const isDate = at instanceof Date && at.getTime() >= 0
-  if (options instanceof Date || Object.keys(unknown).length > 0 || ('at' in options && !isDate)) {
+  const hasUnknownOptions = options instanceof Date || Object.keys(unknown).length > 0
+  if (hasUnknownOptions || ('at' in options && !isDate)) {
     throw new TypeError('name a version of a document with `{ at }`, which must be a valid Date')
   }
 
@@ -194,7 +201,7 @@ async function readDocument(
   room: string,
   options?: BackendVersionOptions,
 ): Promise<Doc> {
-  const version = documentOf(room, options)
+  const version = checkDocumentVersion(room, options)
   const documents = await loadDocuments()
   return documents.read(transport, version)
 }
@@ -208,7 +215,7 @@ async function editDocument<Result>(
     throw new TypeError('editDocument: pass a function that changes the document')
   }
 
-  const latest = documentOf(room)
+  const latest = checkDocumentVersion(room)
   const documents = await loadDocuments()
   return documents.edit(transport, latest.room, edit)
 }
@@ -218,7 +225,7 @@ async function restoreDocument(
   room: string,
   options?: BackendVersionOptions,
 ): Promise<void> {
-  const { at } = documentOf(room, options)
+  const { at } = checkDocumentVersion(room, options)
   await transport.run('undeleteDocument', { room })
 
   if (at !== undefined) {

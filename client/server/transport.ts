@@ -90,7 +90,7 @@ export class Transport {
         ? await fetchLocally(request, this.#env)
         : await this.#sendRemotely(request)
     if (!response.ok) {
-      throw await errorOf(response)
+      throw await readError(response)
     }
 
     return response
@@ -140,7 +140,7 @@ interface EdgeError {
 }
 
 /** The edge words its messages as "what happened; advice". */
-async function errorOf(response: Response): Promise<Error> {
+async function readError(response: Response): Promise<Error> {
   const { status } = response
   const body = (await response.json().catch(() => null)) as { error?: EdgeError } | null
   const {
@@ -154,11 +154,21 @@ async function errorOf(response: Response): Promise<Error> {
   }
 
   const [problem = message, hint] = message.split(/; (.*)/s)
-  const isOutage = status >= 500 || code === undefined
-  const fallback = isOutage ? 'edge-unreachable' : (CODES_BY_STATUS[status] ?? 'not-allowed')
-
-  return new WaypostError(code === 'quota' ? code : fallback, problem, {
+  return new WaypostError(toErrorCode(status, code), problem, {
     ...(hint !== undefined && { hint }),
     ...(retryAfterMs !== undefined && { retryAfterMs }),
   })
+}
+
+function toErrorCode(status: number, edgeCode: string | undefined): ErrorCode {
+  if (edgeCode === 'quota') {
+    return 'quota'
+  }
+
+  // A response without a code does not come from the edge.
+  if (status >= 500 || edgeCode === undefined) {
+    return 'edge-unreachable'
+  }
+
+  return CODES_BY_STATUS[status] ?? 'not-allowed'
 }

@@ -5,7 +5,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
-import { newestOf, type Pin } from '../../protocol/users/pins.ts'
+import { newestRecord, type Pin } from '../../protocol/users/pins.ts'
 import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '../core/index.ts'
 import { getAccount } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
@@ -62,6 +62,14 @@ export interface Device {
   readonly replacedAt?: Date
 }
 
+/** A device as the edge lists it. */
+interface ListedDevice extends Pick<Device, 'id' | 'name'> {
+  readonly loggedInAtMs?: number
+  readonly enrolledAtMs: number
+  readonly seenAtMs: number
+  readonly replacedAtMs?: number
+}
+
 /**
  * Looks up a user who has connected with a persistent identity. The answer may be a minute old.
  * While the edge is unreachable, it is the last answer that this device has seen.
@@ -73,7 +81,7 @@ export interface Device {
  */
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
   const pin = await usersOf(waypost).findPin(userId)
-  const { id } = newestOf(pin)
+  const { id } = newestRecord(pin)
   const user = { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
 
   if (pin.change === undefined) {
@@ -128,10 +136,12 @@ async function approve(
 
   const users = usersOf(waypost)
   const pin = await users.findPin(userId)
-  const digitsOf = (number: string) => number.replace(/\s/g, '')
-  const id = [pin.id, newestOf(pin).id].find(
-    (each) => digitsOf(safetyNumber(waypost.id, each)) === digitsOf(compared),
-  )
+
+  const withoutSpaces = (number: string) => number.replace(/\s/g, '')
+  const hasComparedNumber = (key: PeerId) =>
+    withoutSpaces(safetyNumber(waypost.id, key)) === withoutSpaces(compared)
+
+  const id = [pin.id, newestRecord(pin).id].find(hasComparedNumber)
   if (id === undefined) {
     throw new WaypostError('key-changed', `the user '${userId}' has another safety number`, {
       hint: 'Call `findUser()` again, and show the number that it returns.',
@@ -150,17 +160,8 @@ async function approve(
  *   console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
-  type Listed = Pick<Device, 'id' | 'name'> & {
-    loggedInAtMs?: number
-    enrolledAtMs: number
-    seenAtMs: number
-    replacedAtMs?: number
-  }
-
-  const { devices } = await request<{ devices: Listed[] }>(
-    persistentHost(waypost, 'listDevices').edge,
-    'v1/devices',
-  )
+  const { edge } = requirePersistentHost(waypost, 'listDevices')
+  const { devices } = await request<{ devices: ListedDevice[] }>(edge, 'v1/devices')
   const current = await usersOf(waypost).deviceId()
 
   return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
@@ -187,7 +188,7 @@ export function onDeviceReplaced(
   waypost: Waypost,
   listener: (replacement: DeviceReplacement) => void,
 ): () => void {
-  persistentHost(waypost, 'onDeviceReplaced')
+  requirePersistentHost(waypost, 'onDeviceReplaced')
   return usersOf(waypost).events.add('deviceReplaced', listener)
 }
 
@@ -208,7 +209,7 @@ export function onDeviceReplaced(
  *   if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
-  const { login } = getAccount(persistentHost(waypost, 'removeDevice'))
+  const { login } = getAccount(requirePersistentHost(waypost, 'removeDevice'))
   parsePeerId(deviceId) // Throws if the id is malformed.
   await login?.requireRevocable('removing a device')
 
@@ -243,7 +244,7 @@ export async function signOutEverywhere(
     return signOutWithoutClient(waypost.auth)
   }
 
-  const { login } = getAccount(persistentHost(waypost, 'signOutEverywhere'))
+  const { login } = getAccount(requirePersistentHost(waypost, 'signOutEverywhere'))
   if (login === undefined) {
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
   }
@@ -263,9 +264,11 @@ export async function signOutEverywhere(
  */
 export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
   parsePeerId(peer) // Throws if the id is malformed.
-  const { edge } = persistentHost(waypost, 'vouchFor')
-  return (await request<{ voucher: string }>(edge, `v1/vouchers/${peer}`, { method: 'POST' }))
-    .voucher
+  const { edge } = requirePersistentHost(waypost, 'vouchFor')
+
+  const path = `v1/vouchers/${peer}`
+  const { voucher } = await request<{ voucher: string }>(edge, path, { method: 'POST' })
+  return voucher
 }
 
 /**
@@ -280,7 +283,7 @@ export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<
   await getAccount(getFeatureHost(waypost, 'users')).redeemVoucher(voucher)
 }
 
-function persistentHost(waypost: Waypost, caller: string) {
+function requirePersistentHost(waypost: Waypost, caller: string) {
   const host = getFeatureHost(waypost, 'users')
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)

@@ -13,16 +13,16 @@ import type { Pins } from './pins.ts'
 import { request } from './requests.ts'
 
 /** How long an answer is reused. Mail looks again sooner if the identity's mailboxes are gone. */
-const FOUND_MS = 60_000
+const FOUND_CACHE_MS = 60_000
 /** How long a peer counts as unknown. It is short because the peer may be enrolling. */
-const NOT_FOUND_MS = 5_000
+const NOT_FOUND_CACHE_MS = 5_000
 /** How long a lookup waits for the edge before it falls back to the pin. */
-const PINNED_AFTER_MS = 2_000
+const PIN_FALLBACK_MS = 2_000
 const RECENT_MAX = 1_000
 
 type Query = { readonly userId: string } | { readonly peer: string }
 
-interface Answer {
+interface DirectoryAnswer {
   readonly user?: UserRecord
   /** The peer needs no user, because its token names none or the edge is open. */
   readonly isGuest?: boolean
@@ -32,7 +32,7 @@ interface Answer {
 
 interface Lookup {
   untilMs: number
-  readonly answer: Promise<Answer>
+  readonly answer: Promise<DirectoryAnswer>
 }
 
 /**
@@ -62,8 +62,10 @@ export class Lookups {
 
   /** With `isFresh`, this rejects instead of relying on an earlier answer. */
   async byUser(userId: string, { isFresh = false } = {}): Promise<Pin | undefined> {
-    if (userId !== this.#host.waypost.userId) {
-      await (isFresh ? this.#ask({ userId }) : this.#lookUp({ userId }))
+    const isOwn = userId === this.#host.waypost.userId
+    if (!isOwn) {
+      const query = { userId }
+      await (isFresh ? this.#queryEdges(query) : this.#lookUp(query))
     }
 
     return this.#pins.table.get(userId)
@@ -90,7 +92,8 @@ export class Lookups {
 
     // The last answer may be from before the replacement.
     const recent = await this.#lookUp({ peer })
-    const { replacedAtMs } = recent.replacedAtMs === undefined ? await this.#ask({ peer }) : recent
+    const { replacedAtMs } =
+      recent.replacedAtMs === undefined ? await this.#queryEdges({ peer }) : recent
 
     // The application may have approved a key in the meantime.
     const userId = table.formerUserOf(peer)
@@ -108,8 +111,8 @@ export class Lookups {
   noticeKey(userId: string, id: string): void {
     const { table } = this.#pins
     const key = `${id} ${userId}`
-    const isNews = table.get(userId) !== undefined && table.withKey(id) === undefined
-    if (!isNews || this.#checkedKeys.has(key)) {
+    const isUnknownKey = table.get(userId) !== undefined && table.withKey(id) === undefined
+    if (!isUnknownKey || this.#checkedKeys.has(key)) {
       return
     }
 
@@ -121,19 +124,21 @@ export class Lookups {
   }
 
   /** Concurrent callers share one promise, so that their messages stay in order. */
-  #lookUp(query: Query): Promise<Answer> {
+  #lookUp(query: Query): Promise<DirectoryAnswer> {
     const key = JSON.stringify(query)
     const recent = this.#recent.get(key)
     if (recent !== undefined && leaseClockMs() < recent.untilMs) {
       return recent.answer
     }
 
-    const lookup = { untilMs: leaseClockMs() + FOUND_MS, answer: this.#askOrUsePin(query) }
+    const lookup = { untilMs: leaseClockMs() + FOUND_CACHE_MS, answer: this.#queryOrUsePin(query) }
     this.#recent.set(key, lookup)
+
+    // Only a successful answer with a pin is reused for the full time.
     lookup.answer.then(
       () => {
-        if (this.#pinOf(query) === undefined) {
-          const notFoundMs = 'peer' in query ? NOT_FOUND_MS : 0
+        if (this.#findPin(query) === undefined) {
+          const notFoundMs = 'peer' in query ? NOT_FOUND_CACHE_MS : 0
           lookup.untilMs = leaseClockMs() + notFoundMs
         }
       },
@@ -145,16 +150,16 @@ export class Lookups {
     return lookup.answer
   }
 
-  async #askOrUsePin(query: Query): Promise<Answer> {
+  async #queryOrUsePin(query: Query): Promise<DirectoryAnswer> {
     await this.#pins.refresh()
 
-    const asking = this.#ask(query)
-    if (this.#pinOf(query) === undefined) {
-      return asking
+    const querying = this.#queryEdges(query)
+    if (this.#findPin(query) === undefined) {
+      return querying
     }
 
     try {
-      return await withDeadline(asking, PINNED_AFTER_MS, () => ({}))
+      return await withDeadline(querying, PIN_FALLBACK_MS, () => ({}))
     } catch (error) {
       if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
         return {}
@@ -164,13 +169,13 @@ export class Lookups {
     }
   }
 
-  #pinOf(query: Query): Pin | undefined {
+  #findPin(query: Query): Pin | undefined {
     const { table } = this.#pins
     return 'peer' in query ? table.withKey(query.peer) : table.get(query.userId)
   }
 
   /** Asks the edges in turn, because a user may have enrolled at only one of them so far. */
-  async #ask(query: Query): Promise<Answer> {
+  async #queryEdges(query: Query): Promise<DirectoryAnswer> {
     const { edge, signal } = this.#host
     const edges = getEdges(this.#host)
     signal.throwIfAborted()
@@ -182,9 +187,13 @@ export class Lookups {
     const failures: unknown[] = []
     let isGuest = false
 
-    for (const each of edges.working.length > 0 ? edges.working : [edge]) {
+    const candidates = edges.working.length > 0 ? edges.working : [edge]
+    for (const candidate of candidates) {
       try {
-        const answer = await request<Answer>(each, `v1/users?${new URLSearchParams(query)}`)
+        const answer = await request<DirectoryAnswer>(
+          candidate,
+          `v1/users?${new URLSearchParams(query)}`,
+        )
         if (answer.user !== undefined) {
           await this.#pins.observe(answer.user)
           return answer
@@ -210,7 +219,11 @@ export class Lookups {
       return false
     }
 
-    const info = await withDeadline(edge.info(), PINNED_AFTER_MS, () => undefined)
-    return info === undefined ? 'peer' in query : !info.isClosed
+    const info = await withDeadline(edge.info(), PIN_FALLBACK_MS, () => undefined)
+    if (info === undefined) {
+      return 'peer' in query
+    }
+
+    return !info.isClosed
   }
 }

@@ -63,7 +63,9 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
       authenticatorSelection: { residentKey: 'required', userVerification },
     }
 
-    const { id, prf, secret } = await outputOf(navigator.credentials.create({ publicKey, signal }))
+    const { id, prf, secret } = await readPrfOutput(
+      navigator.credentials.create({ publicKey, signal }),
+    )
     if (secret !== undefined) {
       return secret
     }
@@ -77,7 +79,7 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   }
 
   const publicKey = { challenge, extensions, rpId, userVerification, allowCredentials } as const
-  const { secret } = await outputOf(navigator.credentials.get({ publicKey, signal }))
+  const { secret } = await readPrfOutput(navigator.credentials.get({ publicKey, signal }))
   if (secret === undefined) {
     throw unsupported('this passkey cannot produce encryption keys')
   }
@@ -85,23 +87,22 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   return secret
 }
 
-async function outputOf(request: Promise<Credential | null>) {
-  const credential = (await request.catch((cause: Error) => {
-    // For privacy, browsers do not say whether the user cancelled or has no passkey.
-    if (cause.name === 'NotAllowedError' || cause.name === 'AbortError') {
-      throw new WaypostError('aborted', 'the passkey prompt was cancelled, or found no passkey', {
-        cause,
-      })
-    }
-
-    throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, {
-      cause,
-    })
-  })) as PublicKeyCredential
+async function readPrfOutput(request: Promise<Credential | null>) {
+  const credential = (await request.catch(throwPromptError)) as PublicKeyCredential
 
   const { prf } = credential.getClientExtensionResults()
   const first = prf?.results?.first as ArrayBuffer | undefined
   return { id: credential.rawId, prf, secret: first && new Uint8Array(first) }
+}
+
+function throwPromptError(cause: Error): never {
+  // For privacy, browsers do not say whether the user cancelled or has no passkey.
+  if (cause.name === 'NotAllowedError' || cause.name === 'AbortError') {
+    const message = 'the passkey prompt was cancelled, or found no passkey'
+    throw new WaypostError('aborted', message, { cause })
+  }
+
+  throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, { cause })
 }
 
 function unsupported(problem: string): WaypostError {

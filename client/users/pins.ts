@@ -41,14 +41,13 @@ export class Pins {
   /** Reads the stored pins, and from then on follows the changes that other tabs make. */
   async open(): Promise<void> {
     const { storage, signal, self } = this.#host
-    const { network } = this.#host.self
     signal.throwIfAborted()
 
     if (storage.processes !== undefined) {
       const stopWatching = storage.processes.watch(() => void this.refresh())
       signal.addEventListener('abort', stopWatching)
     } else {
-      this.#otherTabs = openTabChannel(`waypost pins ${self.id} ${network}`)
+      this.#otherTabs = openTabChannel(`waypost pins ${self.id} ${self.network}`)
     }
 
     if (this.#otherTabs !== undefined) {
@@ -164,8 +163,12 @@ export class Pins {
       getAccount(this.#host).emitKeyChange(keyChange)
     }
 
-    const evictedRow = evicted === undefined ? undefined : this.#rows.get(evicted)
-    if (evicted !== undefined && evictedRow !== undefined) {
+    if (evicted === undefined) {
+      return
+    }
+
+    const evictedRow = this.#rows.get(evicted)
+    if (evictedRow !== undefined) {
       this.#rows.delete(evicted)
       this.#obsoleteRows.add(evictedRow)
     }

@@ -9,7 +9,9 @@
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 
-const [CONSONANTS, VOWELS] = ['bdfghjklmnprstvz', 'aiou']
+const CONSONANTS = 'bdfghjklmnprstvz'
+const VOWELS = 'aiou'
+/** The alphabet of each letter in a word. The letters are the digits of a 16-bit number. */
 const WORD = [CONSONANTS, VOWELS, CONSONANTS, VOWELS, CONSONANTS]
 const WORDS = 10
 const RANDOM_BYTES = 16
@@ -48,12 +50,11 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
   const random = new Uint8Array(RANDOM_BYTES)
 
   for (let index = 0; index < RANDOM_BYTES / 2; index++) {
-    const digit = (alphabet: string, at: number) =>
-      alphabet.indexOf(letters.charAt(index * WORD.length + at))
-    const value = WORD.reduce((sum, alphabet, at) => sum * alphabet.length + digit(alphabet, at), 0)
+    const value = parseWord(letters.slice(index * WORD.length))
     random.set([value >> 8, value], 2 * index)
   }
 
+  // Spelling the bytes again checks all letters and the checksum at once.
   if (spell(random).join('') === letters) {
     return concat([random, utf8(LABEL)])
   }
@@ -68,13 +69,33 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
   })
 }
 
+/** Returns the words for the random bytes, followed by those for their checksum. */
 function spell(random: Uint8Array): string[] {
+  const checksum = random.reduce((remainder, byte) => (remainder * 256 + byte) % PRIME, 1)
   const view = new DataView(concat([random, new Uint8Array(4)]).buffer)
-  const checksum = random.reduce((rest, byte) => (rest * 256 + byte) % PRIME, 1)
   view.setUint32(RANDOM_BYTES, checksum)
 
-  const letter = (bits: number, at: number) => WORD[at]?.[bits % WORD[at].length]
-  return Array.from({ length: WORDS }, (_, index) =>
-    [12, 10, 6, 4, 0].map((shift, at) => letter(view.getUint16(2 * index) >> shift, at)).join(''),
-  )
+  return Array.from({ length: WORDS }, (_, index) => spellWord(view.getUint16(2 * index)))
+}
+
+function spellWord(value: number): string {
+  let word = ''
+  let remaining = value
+
+  for (const alphabet of [...WORD].reverse()) {
+    word = alphabet.charAt(remaining % alphabet.length) + word
+    remaining = Math.floor(remaining / alphabet.length)
+  }
+
+  return word
+}
+
+/** Reads the word at the start of `letters`. An invalid word gives an arbitrary value. */
+function parseWord(letters: string): number {
+  let value = 0
+  for (const [position, alphabet] of WORD.entries()) {
+    value = value * alphabet.length + alphabet.indexOf(letters.charAt(position))
+  }
+
+  return value
 }

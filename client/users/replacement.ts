@@ -75,7 +75,11 @@ export async function runReplacement(
   }
 
   const isUser = (await users.enrolment()) !== undefined
-  await (isUser ? checkToken(edge) : checkOpen(edge))
+  if (isUser) {
+    await checkToken(edge)
+  } else {
+    await checkOpen(edge)
+  }
 
   const replacing = replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
@@ -84,7 +88,8 @@ export async function runReplacement(
 
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }
-      const successor = await connectAs(next, isUser ? { identity: true, ...note } : undefined)
+      const replace = isUser ? ({ identity: true, ...note } as const) : undefined
+      const successor = await connectAs(next, replace)
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
 
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
@@ -106,16 +111,13 @@ export async function runReplacement(
  * a key that it does not accept.
  */
 async function checkToken(edge: EdgeAccess): Promise<void> {
-  if (
-    (await request<{ mayReplace: boolean }>(edge, 'v1/devices', { withNewToken: true })).mayReplace
-  ) {
-    return
-  }
+  const init = { withNewToken: true }
+  const { mayReplace } = await request<{ mayReplace: boolean }>(edge, 'v1/devices', init)
 
-  throw new WaypostError(
-    'not-allowed',
-    'replacing an identity needs a token with `mayReplaceIdentity: true`',
-  )
+  if (!mayReplace) {
+    const message = 'replacing an identity needs a token with `mayReplaceIdentity: true`'
+    throw new WaypostError('not-allowed', message)
+  }
 }
 
 async function checkOpen(edge: EdgeAccess): Promise<void> {
@@ -125,9 +127,7 @@ async function checkOpen(edge: EdgeAccess): Promise<void> {
   }
 
   if (info.isClosed) {
-    throw new WaypostError(
-      'not-allowed',
-      'on a closed edge, only a logged-in user can replace an identity',
-    )
+    const message = 'on a closed edge, only a logged-in user can replace an identity'
+    throw new WaypostError('not-allowed', message)
   }
 }

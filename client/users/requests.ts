@@ -6,28 +6,29 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.ts'
 import { readEdgeError } from '../core/internals.ts'
 
-const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
-  'identity-conflict': [
-    'identity-conflict',
-    "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, connect with `replace: { identity: true }`.",
-  ],
-  'identity-foreign': [
-    'identity-conflict',
-    "Name the identity after the user's id, and give each user another secret.",
-  ],
-  'too-many-devices': [
-    'too-many-devices',
-    'Close the application on another device, or call `signOutEverywhere({ auth })`.',
-  ],
-  'token-stale': [
-    'not-allowed',
-    "Return a new token from each call of `token()`, and check your server's clock.",
-  ],
-  'mailbox-full': [
-    'mailbox-full',
-    'Try again after the user has opened or dismissed some of them.',
-  ],
-  quota: ['quota'],
+/** The application's error for each of the edge's error codes. */
+const REFUSALS: Readonly<Record<string, { readonly code: ErrorCode; readonly hint?: string }>> = {
+  'identity-conflict': {
+    code: 'identity-conflict',
+    hint: "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, connect with `replace: { identity: true }`.",
+  },
+  'identity-foreign': {
+    code: 'identity-conflict',
+    hint: "Name the identity after the user's id, and give each user another secret.",
+  },
+  'too-many-devices': {
+    code: 'too-many-devices',
+    hint: 'Close the application on another device, or call `signOutEverywhere({ auth })`.',
+  },
+  'token-stale': {
+    code: 'not-allowed',
+    hint: "Return a new token from each call of `token()`, and check your server's clock.",
+  },
+  'mailbox-full': {
+    code: 'mailbox-full',
+    hint: 'Try again after the user has opened or dismissed some of them.',
+  },
+  quota: { code: 'quota' },
 }
 
 /** Resolves to the body of the response. The `cause` of a refusal is the edge's own error code. */
@@ -48,7 +49,7 @@ export async function request<Body>(
       throw identityError(cause, message, { cause })
     }
 
-    const [code, hint] = REFUSALS[cause] ?? []
+    const { code, hint } = REFUSALS[cause] ?? {}
     if (code === undefined && [403, 429].includes(response.status)) {
       throw responseError(edge.url, response.status, await response.text())
     }

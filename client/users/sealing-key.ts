@@ -63,22 +63,21 @@ export async function fetchKeys(
   }
 
   const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
-  const isOwn =
-    keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
-  if (
-    isOwn &&
-    (await suite.signatures.verify(
-      keys.signingKey,
-      SEALING_KEY_CONTEXT,
-      keys.sealingKey,
-      keys.signature,
-    ))
-  ) {
-    return { ...user, ...keys }
+  if (keys === undefined || !(await areSignedBy(suite, user, keys))) {
+    const message = `the keys that the edge has for '${user.userId}' are not signed by that user`
+    throw new WaypostError('unverified', message)
   }
 
-  throw new WaypostError(
-    'unverified',
-    `the keys that the edge has for '${user.userId}' are not signed by that user`,
+  return { ...user, ...keys }
+}
+
+async function areSignedBy(
+  suite: FeatureHost['suite'],
+  user: UserRecord,
+  { signingKey, sealingKey, signature }: t.Infer<typeof PUBLISHED_KEYS>,
+): Promise<boolean> {
+  const isUsersKey = await isKeyOf(suite.hash, parsePeerId(user.id), signingKey)
+  return (
+    isUsersKey && suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, signature)
   )
 }

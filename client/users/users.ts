@@ -77,6 +77,7 @@ export class Users {
     this.#lookups = new Lookups(host, this.pins)
     this.ready = host.self.isPersistent ? this.#start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
+
     extendCore(host, {
       ready: this.ready,
       hasPredecessor: () => Boolean(this.#user?.previousIds.length),
@@ -100,7 +101,12 @@ export class Users {
   async enrolment() {
     await this.ready
     const user = this.#user
-    return user && { ...user, note: user.note === undefined ? undefined : fromBase64url(user.note) }
+    if (user === undefined) {
+      return undefined
+    }
+
+    const note = user.note === undefined ? undefined : fromBase64url(user.note)
+    return { ...user, note }
   }
 
   /** Enrols now if that has not succeeded yet, and rejects with the edge's refusal. */
@@ -110,7 +116,7 @@ export class Users {
     if (this.#user === undefined) {
       const { edge } = this.#host
       this.#enrolments.delete(edge)
-      await this.#enrol(edge, true)
+      await this.#enrol(edge, { withNewToken: true })
     }
   }
 
@@ -119,7 +125,8 @@ export class Users {
    * it.
    */
   async deviceId(): Promise<PeerId> {
-    return peerIdText(await this.#host.suite.hash.sha256(await this.#deviceKey()))
+    const key = await this.#deviceKey()
+    return peerIdText(await this.#host.suite.hash.sha256(key))
   }
 
   /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
@@ -150,10 +157,12 @@ export class Users {
     const isSelf = id === (await this.deviceId())
     this.#isRemovingSelf ||= isSelf
 
+    const path = isSelf ? `v1/devices/${id}?isSelf=1` : `v1/devices/${id}`
     const init = { method: 'DELETE', withNewToken: true }
-    const removals = getEdges(this.#host).configured.map((edge) =>
-      request<{ wasListed: boolean }>(edge, `v1/devices/${id}${isSelf ? '?isSelf=1' : ''}`, init),
-    )
+    const { configured } = getEdges(this.#host)
+    const removals = configured.map((edge) => request<{ wasListed: boolean }>(edge, path, init))
+
+    // A failure is reported only after all edges have answered.
     await Promise.allSettled(removals)
 
     const answers = await Promise.all(removals).catch((error) => {
@@ -245,9 +254,9 @@ export class Users {
 
   /** Resolves to the most recently seen device of a user's identity, according to the edge. */
   async lastDeviceOf(peer: string): Promise<string | undefined> {
-    return (
-      await request<{ deviceId?: string }>(this.#host.edge, `v1/users?peer=${peer}&withDevice=1`)
-    ).deviceId
+    const path = `v1/users?peer=${peer}&withDevice=1`
+    const { deviceId } = await request<{ deviceId?: string }>(this.#host.edge, path)
+    return deviceId
   }
 
   // ---- enrolment --------------------------------------------------------------------------------
@@ -272,13 +281,10 @@ export class Users {
     }
 
     this.#adopt(stored?.user)
+
     edges.on('online', (isOnline) => {
       if (isOnline) {
-        for (const edge of edges.configured) {
-          if (!this.#enrolments.has(edge)) {
-            this.#confirm(edge)
-          }
-        }
+        this.#enrolAtRemainingEdges()
       }
     })
 
@@ -286,11 +292,16 @@ export class Users {
       edges.on('accessInDoubt', () => this.#confirmAgain())
     }
 
-    if (account.replace === undefined && (stored !== undefined || !account.hasToken)) {
-      return
+    const isFirstConnect = stored === undefined && account.hasToken
+    if (isFirstConnect || account.replace !== undefined) {
+      await this.#enrolBeforeConnecting()
     }
+  }
 
-    const attempts = edges.configured.map((edge) => this.#enrol(edge))
+  async #enrolBeforeConnecting(): Promise<void> {
+    const account = getAccount(this.#host)
+    const edges = getEdges(this.#host)
+    const attempts = edges.configured.map((edge) => this.#enrol(edge, { withNewToken: false }))
 
     // One edge is enough, so that an application can start while another one is down.
     const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
@@ -298,22 +309,29 @@ export class Users {
 
     // A replacement must not seem to have succeeded when it has not. Any other failure is retried
     // once the client is online.
-    const refusal = await (account.replace
-      ? first.catch(() => attempts[0])
-      : withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore))
+    const refusal = account.replace
+      ? await first.catch(() => attempts[0])
+      : await withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore)
     if (refusal) {
       throw refusal
     }
 
     if (account.replace && this.#user === undefined) {
-      throw new WaypostError(
-        'not-allowed',
-        '`replace` needs a closed edge, and a token with a `userId`',
-      )
+      const message = '`replace` needs a closed edge, and a token with a `userId`'
+      throw new WaypostError('not-allowed', message)
     }
 
+    // Some attempts may still be under way, and must be retried if they fail.
     for (const edge of edges.configured) {
       if (this.#enrolments.has(edge)) {
+        this.#confirm(edge)
+      }
+    }
+  }
+
+  #enrolAtRemainingEdges(): void {
+    for (const edge of getEdges(this.#host).configured) {
+      if (!this.#enrolments.has(edge)) {
         this.#confirm(edge)
       }
     }
@@ -334,9 +352,10 @@ export class Users {
     }
   }
 
+  /** Enrols in the background, and retries until that succeeds or is refused for good. */
   #confirm(edge: EdgeAccess, failures = 0): void {
     const { signal, report } = this.#host
-    this.#enrol(edge, failures > 0).catch((error) => {
+    this.#enrol(edge, { withNewToken: failures > 0 }).catch((error) => {
       this.closeIfFatal(error)
       report.failure('enrolling')(error)
 
@@ -345,20 +364,18 @@ export class Users {
       }
 
       clearTimeout(this.#retries.get(edge))
-      this.#retries.set(
-        edge,
-        setTimeout(
-          () => this.#confirm(edge, failures + 1),
-          backoffMs(failures, RETRY_MS, RETRY_MAX_MS),
-        ),
-      )
+
+      const delayMs = backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
+      const timer = setTimeout(() => this.#confirm(edge, failures + 1), delayMs)
+      this.#retries.set(edge, timer)
     })
   }
 
-  #enrol(edge: EdgeAccess, withNewToken = false): Promise<void> {
+  /** Starts an enrolment, unless one has succeeded or is under way at this edge. */
+  #enrol(edge: EdgeAccess, options: { readonly withNewToken: boolean }): Promise<void> {
     const attempt =
       this.#enrolments.get(edge) ??
-      this.#enrolAt(edge, withNewToken).catch((error) => this.#catchUp(edge, error))
+      this.#enrolAt(edge, options).catch((error) => this.#catchUp(edge, error))
     this.#enrolments.set(edge, attempt)
     attempt.catch(() => this.#enrolments.delete(edge))
 
@@ -370,22 +387,27 @@ export class Users {
    * edge has told us whom it replaced.
    */
   async #catchUp(edge: EdgeAccess, error: WaypostError): Promise<void> {
-    const others = getEdges(this.#host).configured.filter((each) => each !== edge)
+    const others = getEdges(this.#host).configured.filter((other) => other !== edge)
     if (error.cause !== 'identity-conflict' || others.length === 0) {
       throw error
     }
 
-    await Promise.allSettled(others.map((each) => this.#enrolAt(each, false)))
-    await this.#enrolAt(edge, false)
+    await Promise.allSettled(others.map((other) => this.#enrolAt(other)))
+    await this.#enrolAt(edge)
   }
 
-  async #enrolAt(edge: EdgeAccess, withNewToken: boolean): Promise<void> {
+  async #enrolAt(edge: EdgeAccess, { withNewToken = false } = {}): Promise<void> {
     const { hasToken } = getAccount(this.#host)
 
     // Replacing again could undo a later replacement by another device.
     const replace = this.#enrolledAt.has(edge) ? undefined : getAccount(this.#host).replace
-    if (!hasToken && (await edge.info())?.isClosed === false) {
-      return
+
+    // An open edge has no directory.
+    if (!hasToken) {
+      const info = await edge.info()
+      if (info?.isClosed === false) {
+        return
+      }
     }
 
     const body: EnrolRequest = {
@@ -397,6 +419,7 @@ export class Users {
 
     const headers = deviceHeaders(await this.deviceCredentials())
     const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
+
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
     if (user !== undefined) {
       this.#checkOwnUser(user.userId)

@@ -3,16 +3,17 @@
 
 export class Alarm {
   readonly #storage: DurableObjectStorage
+  /** The time of the pending alarm. It is infinite if there is none. */
   #atMs = Number.POSITIVE_INFINITY
 
   /**
-   * Set `pending` to true if the object may have set an alarm before it hibernated. All events then
+   * Set `mayBePending` to true if the object may have set an alarm before it hibernated. All events then
    * wait until that alarm has been read.
    */
-  constructor(ctx: DurableObjectState, pending: boolean) {
+  constructor(ctx: DurableObjectState, mayBePending: boolean) {
     this.#storage = ctx.storage
 
-    if (!pending) {
+    if (!mayBePending) {
       return
     }
 
@@ -33,6 +34,7 @@ export class Alarm {
     void this.#storage.setAlarm(atMs)
   }
 
+  /** Call this at the start of the object's `alarm()` handler. */
   fired(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }

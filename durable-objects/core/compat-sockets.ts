@@ -32,6 +32,9 @@ export const COMPAT_VERSION = 3
  * time is older than this fraction of the idle timeout.
  */
 const ACTIVITY_PRECISION = 0.2
+/** The share of a bucket that a frame may use. */
+const WHOLE_BURST = 1
+
 const decoder = new TextDecoder()
 
 export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
@@ -42,7 +45,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   readonly #floods: BucketTable
   readonly #copies: BucketTable
-  readonly #ownSources = new WeakMap<WebSocket, string>()
+  readonly #randomBucketNames = new WeakMap<WebSocket, string>()
 
   /** `onLeave` is called when a socket closes, but only if that socket has a saved value. */
   constructor(
@@ -75,6 +78,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     if (!this.admits(upgrade.caller)) {
+      // `isAlive` closes the expired and silent sockets, which may make room.
       for (const socket of this.all.keys()) {
         this.isAlive(socket)
       }
@@ -86,6 +90,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
     this.add(upgrade, { activeAtMs: Date.now(), grant: upgrade.caller.grant })
     onOpen?.(upgrade.socket)
+
     void this.closeIfBanned(upgrade.socket)
     void this.closeIfRevoked(upgrade.socket)
 
@@ -128,8 +133,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   /** Counts a frame against the socket's limits. Returns false if the frame must be dropped. */
   charge(socket: WebSocket, length: number): boolean {
-    const [nowMs, limits] = [Date.now(), this.#limits]
-    const state = this.#withAccess(socket, nowMs)
+    const nowMs = Date.now()
+    const limits = this.#limits
+
+    const state = this.#stateUnlessExpired(socket, nowMs)
     if (state === undefined) {
       return false
     }
@@ -139,19 +146,20 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       this.save(socket)
     }
 
+    // Even where excess frames are only dropped, a flood closes the socket.
     if (limits.dropsExcess) {
       if (length > FLOOD.frameLengthMax) {
         return super.exceeded(socket, 'too-large')
       }
 
+      const cost = 1 + length / KIB
       const flood = this.#floods.take(
-        this.#sourceOf(socket),
+        this.#bucketName(socket),
         FLOOD.rate,
         nowMs,
-        1,
-        1 + length / KIB,
+        WHOLE_BURST,
+        cost,
       )
-
       if (!flood.ok) {
         return super.exceeded(socket, 'flooding')
       }
@@ -161,10 +169,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       return this.exceeded(socket, 'too-large')
     }
 
-    if (
-      !this.spend(socket, limits.bytes, length, nowMs) ||
-      !this.spend(socket, limits.frames, 1, nowMs)
-    ) {
+    const isWithinRates =
+      this.spend(socket, limits.bytes, length, nowMs) && this.spend(socket, limits.frames, 1, nowMs)
+    if (!isWithinRates) {
       return this.exceeded(socket, 'rate-limited')
     }
 
@@ -193,7 +200,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
-    return this.#copies.take(this.#sourceOf(from), COPIES_RATE, Date.now(), 1, cost).ok
+    return this.#copies.take(this.#bucketName(from), COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok
   }
 
   override maySend(socket: WebSocket, length: number): boolean {
@@ -202,12 +209,16 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   /** Closes the socket if its access has ended, or if it has been silent for too long. */
   isAlive(socket: WebSocket, nowMs = Date.now()): boolean {
-    const state = this.#withAccess(socket, nowMs)
+    const state = this.#stateUnlessExpired(socket, nowMs)
     if (state === undefined) {
       return false
     }
 
-    return !this.isSilent(socket, nowMs, state.activeAtMs) || super.exceeded(socket, 'vanished')
+    if (this.isSilent(socket, nowMs, state.activeAtMs)) {
+      return super.exceeded(socket, 'vanished')
+    }
+
+    return true
   }
 
   /**
@@ -234,7 +245,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return this.#limits.dropsExcess ? false : super.exceeded(socket, code)
   }
 
-  #withAccess(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
+  /** Returns the socket's state, or closes the socket if its access has expired. */
+  #stateUnlessExpired(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
     const state = this.of(socket)
     if (state === undefined || nowMs < (this.tagsOf(socket).untilMs ?? Infinity)) {
       return state
@@ -244,14 +256,15 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return undefined
   }
 
-  #sourceOf(socket: WebSocket): string {
-    const known = this.tagsOf(socket).address ?? this.#ownSources.get(socket)
+  /** Returns the client's address, or a random name for the socket if the address is unknown. */
+  #bucketName(socket: WebSocket): string {
+    const known = this.tagsOf(socket).address ?? this.#randomBucketNames.get(socket)
     if (known !== undefined) {
       return known
     }
 
     const source = crypto.randomUUID()
-    this.#ownSources.set(socket, source)
+    this.#randomBucketNames.set(socket, source)
     return source
   }
 }

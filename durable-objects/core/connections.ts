@@ -34,9 +34,9 @@ export interface Connection {
   /** True if the next flush includes this connection. */
   isWaiting: boolean
   /** The sequence number of the last event in which a frame was sent to the member. */
-  turn: number
+  lastEventNumber: number
   /** True if the member's record has changed since it was last saved to the attachment. */
-  stale: boolean
+  needsSaving: boolean
   /**
    * The buffer of the last saved attachment, kept for reuse. It stays undefined until the
    * attachment first changes.
@@ -49,6 +49,7 @@ export class Connections implements Members {
   readonly #ctx: DurableObjectState
   readonly #bySlot = new Map<number, Connection>()
   readonly #notes = new WeakMap<Member, string>()
+  /** Each member's latest socket, whose tags are still needed just after the member has left. */
   readonly #lastSockets = new WeakMap<Member, WebSocket>()
 
   /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
@@ -61,15 +62,7 @@ export class Connections implements Members {
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       version: RECORD_VERSION,
-      restore: (attachment, socket) => {
-        const [record, note] = attachment as [Uint8Array, string?]
-        const member = unpackMember(record)
-        if (member !== undefined && note !== undefined) {
-          this.#notes.set(member, note)
-        }
-
-        return member && this.#connect(member, socket)
-      },
+      restore: (attachment, socket) => this.#restore(attachment, socket),
       ...callbacks,
     })
   }
@@ -94,7 +87,7 @@ export class Connections implements Members {
   }
 
   slotTaken(slot: number): boolean {
-    this.every()
+    this.every() // After waking, this fills `#bySlot`.
     return this.#bySlot.has(slot)
   }
 
@@ -137,6 +130,7 @@ export class Connections implements Members {
     return this.#bySlot.get(slotOf(member.address))
   }
 
+  /** Returns all connections, and first restores any that have not been used since waking. */
   every(): ReadonlyMap<WebSocket, Connection> {
     return this.sockets.all
   }
@@ -177,7 +171,7 @@ export class Connections implements Members {
   }
 
   save(connection: Connection): void {
-    connection.stale = false
+    connection.needsSaving = false
     connection.record = packMember(connection.member, connection.record)
     this.sockets.save(connection.socket, [connection.record, this.noteOf(connection.member)])
   }
@@ -196,6 +190,21 @@ export class Connections implements Members {
     this.save(connection)
   }
 
+  #restore(attachment: unknown, socket: WebSocket): Connection | undefined {
+    const [record, note] = attachment as [record: Uint8Array, note?: string]
+    const member = unpackMember(record)
+    if (member === undefined) {
+      return undefined
+    }
+
+    if (note !== undefined) {
+      this.#notes.set(member, note)
+    }
+
+    return this.#connect(member, socket)
+  }
+
+  /** After waking, this restores only the socket in that slot. */
   #atSlot(slot: number): Connection | undefined {
     const connection = this.#bySlot.get(slot)
     if (connection !== undefined || this.sockets.isRestored) {
@@ -213,8 +222,8 @@ export class Connections implements Members {
       unreadBytes: 0,
       queue: [],
       isWaiting: false,
-      turn: 0,
-      stale: false,
+      lastEventNumber: 0,
+      needsSaving: false,
       record: undefined,
     }
 

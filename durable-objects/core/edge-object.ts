@@ -28,28 +28,27 @@ export interface TraceSettings {
 const EXPORT_TIMEOUT_MS = 2_000
 
 /**
- * Handles a request, and exports a span if the request is traced. `of` is the name of the object's
- * class.
+ * Handles a request, and exports a span if the request is traced.
  */
 export function tracedFetch(
   ctx: DurableObjectState,
   settings: TraceSettings,
-  of: string,
+  className: string,
   request: Request,
-  answer: () => Response | Promise<Response>,
+  handle: () => Response | Promise<Response>,
 ): Response | Promise<Response> {
   const parent = parseTraceparent(request.headers.get(TRACE_HEADER))
   if (parent?.sampled !== true || !settings.TRACE_COLLECTOR) {
-    return answer()
+    return handle()
   }
 
   const beganAtMs = Date.now()
-  const traced = (response: Response) => {
+  const recordSpan = (response: Response) => {
     const span = {
       traceId: parent.traceId,
       spanId: newSpanId((length) => crypto.getRandomValues(new Uint8Array(length))),
       parentSpanId: parent.spanId,
-      name: `${of} accepts a socket`,
+      name: `${className} accepts a socket`,
       kind: 'server',
       beganAtMs,
       endedAtMs: Date.now(),
@@ -62,8 +61,8 @@ export function tracedFetch(
   }
 
   // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
-  const answered = answer()
-  return answered instanceof Promise ? answered.then(traced) : traced(answered)
+  const response = handle()
+  return response instanceof Promise ? response.then(recordSpan) : recordSpan(response)
 }
 
 /**
@@ -76,17 +75,14 @@ export async function exportSpans(
   spans: Span[],
 ): Promise<void> {
   const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers = '' } = settings
-  const service = { 'service.name': name, 'service.version': VERSION }
+  if (!collector) {
+    return
+  }
 
   // Tracing is best effort, so a lost span is ignored.
-  if (collector) {
-    await postJson(
-      collector,
-      exportRequest(service, spans),
-      EXPORT_TIMEOUT_MS,
-      parseJsonFields(headers),
-    )
-  }
+  const service = { 'service.name': name, 'service.version': VERSION }
+  const body = exportRequest(service, spans)
+  await postJson(collector, body, EXPORT_TIMEOUT_MS, parseJsonFields(headers))
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
@@ -117,21 +113,21 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
    * Calls a method and measures how long it takes. The Worker calls `timed` only for traced
    * requests.
    */
-  async timed(method: string, args: readonly unknown[]): Promise<Timed> {
+  async timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
     const beganAtMs = Date.now()
-    const called = (this as unknown as Record<string, Method | undefined>)[method]
-    if (typeof called !== 'function') {
+    const implementation = (this as unknown as Record<string, Method | undefined>)[method]
+    if (typeof implementation !== 'function') {
       throw new TypeError(`this object has no method ${method}`)
     }
 
-    const answer = await called.apply(this, [...args])
+    const answer = await implementation.apply(this, [...args])
     return { answer, beganAtMs, endedAtMs: Date.now() }
   }
 }
 
 type Method = (...args: readonly unknown[]) => unknown
 
-interface Timed {
+interface TimedAnswer {
   readonly answer: unknown
   readonly beganAtMs: number
   readonly endedAtMs: number

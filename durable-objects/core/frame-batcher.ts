@@ -46,52 +46,61 @@ const PAUSE_MS_PER_MEMBER = 0.1
 
 export class FrameBatcher {
   readonly #connections: Connections
-  readonly #overflowing: (connection: Connection) => void
+  readonly #onOverflow: (connection: Connection) => void
+  /** The connections that the next flush includes. */
   #waiting: Connection[] = []
-  /** A counter that identifies the current event. */
-  #turn = 0
-  #turnMs = 0
-  /** True while frames from several events are being combined into one message. */
-  #gathering = false
-  #timerSet = false
   #waitingSinceMs = 0
+  /** A counter that identifies the current event, and the time at which that event began. */
+  #eventNumber = 0
+  #eventAtMs = 0
+
+  // Batching across events.
+  /** True while frames from several events are being combined into one message. */
+  #isGathering = false
+  #isTimerSet = false
   /** Number of messages that the current timer has saved, compared to flushing after each event. */
-  #saved = 0
+  #messagesSaved = 0
   /** How many closely spaced events must arrive before we try a timer again. */
-  #nearEvents = 1
-  #nearUntilTry = 1
+  #backoffEvents = 1
+  /** How many of those events are still missing. */
+  #eventsUntilTry = 1
+
+  // Pacing the frames that go to everyone in a large room.
   #pausedUntilMs = 0
   #isRoundScheduled = false
+
+  // The frames that were packed last, and the resulting messages.
   #packedFrames: readonly Uint8Array[] = []
   #packedMessages: readonly Uint8Array[] = []
 
-  constructor(connections: Connections, overflowing: (connection: Connection) => void) {
+  constructor(connections: Connections, onOverflow: (connection: Connection) => void) {
     this.#connections = connections
-    this.#overflowing = overflowing
+    this.#onOverflow = onOverflow
   }
 
   /** Call this at the start of each event. */
   begin(nowMs: number): void {
-    const sinceMs = nowMs - this.#turnMs
-    this.#turn++
-    this.#turnMs = nowMs
+    const sinceMs = nowMs - this.#eventAtMs
+    this.#eventNumber++
+    this.#eventAtMs = nowMs
 
-    if (this.#gathering) {
-      if (sinceMs > QUIET_AFTER_MS && this.#waiting.length === 0) {
-        this.#gathering = false
-      }
+    if (this.#isGathering) {
+      const isQuiet = sinceMs > QUIET_AFTER_MS && this.#waiting.length === 0
+      this.#isGathering = !isQuiet
     } else if (sinceMs <= NEAR_MS) {
-      this.#nearUntilTry--
-      this.#gathering = this.#nearUntilTry <= 0
+      this.#eventsUntilTry--
+      this.#isGathering = this.#eventsUntilTry <= 0
     }
   }
 
   send(connection: Connection, frame: Uint8Array): void {
-    this.#wait(connection)
+    this.#includeInNextFlush(connection)
 
-    if (connection.turn !== this.#turn) {
-      connection.turn = this.#turn
-      this.#saved++
+    // Without a timer, each event would cost this member one message. `#flush` subtracts the
+    // messages that are really sent.
+    if (connection.lastEventNumber !== this.#eventNumber) {
+      connection.lastEventNumber = this.#eventNumber
+      this.#messagesSaved++
     }
 
     this.#enqueue(connection, frame)
@@ -107,7 +116,7 @@ export class FrameBatcher {
     }
 
     if (connection.unreadBytes > UNREAD_BYTES_CEILING) {
-      this.#overflowing(connection)
+      this.#onOverflow(connection)
     }
   }
 
@@ -118,7 +127,7 @@ export class FrameBatcher {
   sendAll(
     except: Connection | undefined,
     frame: Uint8Array,
-    lossy: boolean,
+    isLossy: boolean,
     only?: (member: Member) => boolean,
   ): number {
     const connections = this.#connections.every()
@@ -130,7 +139,7 @@ export class FrameBatcher {
         continue
       }
 
-      if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) {
+      if (isLossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) {
         skipped++
       } else if (isHeld) {
         this.#enqueue(connection, frame)
@@ -149,16 +158,14 @@ export class FrameBatcher {
       return true
     }
 
-    if (this.#turnMs >= this.#pausedUntilMs) {
-      this.#pausedUntilMs = this.#turnMs + pauseMs
+    if (this.#eventAtMs >= this.#pausedUntilMs) {
+      this.#pausedUntilMs = this.#eventAtMs + pauseMs
       return false
     }
 
     this.#isRoundScheduled = true
-    setTimeout(
-      () => this.#sendRound(pauseMs),
-      Math.min(pauseMs, this.#pausedUntilMs - this.#turnMs),
-    )
+    const delayMs = Math.min(pauseMs, this.#pausedUntilMs - this.#eventAtMs)
+    setTimeout(() => this.#sendRound(pauseMs), delayMs)
 
     return true
   }
@@ -169,7 +176,7 @@ export class FrameBatcher {
 
     for (const connection of this.#connections.every().values()) {
       if (connection.queue.length > 0) {
-        this.#wait(connection)
+        this.#includeInNextFlush(connection)
       }
     }
 
@@ -181,8 +188,8 @@ export class FrameBatcher {
    * write.
    */
   save(connection: Connection): void {
-    this.#wait(connection)
-    connection.stale = true
+    this.#includeInNextFlush(connection)
+    connection.needsSaving = true
   }
 
   /**
@@ -194,11 +201,12 @@ export class FrameBatcher {
       return
     }
 
-    if (!this.#gathering || this.#turnMs - this.#waitingSinceMs > WAIT_MS_MAX) {
+    const isOverdue = this.#eventAtMs - this.#waitingSinceMs > WAIT_MS_MAX
+    if (!this.#isGathering || isOverdue) {
       this.#flushAll()
-    } else if (!this.#timerSet) {
-      this.#timerSet = true
-      setTimeout(() => this.#gathered(), 0)
+    } else if (!this.#isTimerSet) {
+      this.#isTimerSet = true
+      setTimeout(() => this.#onTimer(), 0)
     }
   }
 
@@ -208,10 +216,10 @@ export class FrameBatcher {
       this.#flush(connection)
     }
 
-    connection.stale = false
+    connection.needsSaving = false
   }
 
-  #wait(connection: Connection): void {
+  #includeInNextFlush(connection: Connection): void {
     if (connection.isWaiting) {
       return
     }
@@ -219,19 +227,21 @@ export class FrameBatcher {
     connection.isWaiting = true
 
     if (this.#waiting.length === 0) {
-      this.#waitingSinceMs = this.#turnMs
-      this.#saved = 0
+      this.#waitingSinceMs = this.#eventAtMs
+      this.#messagesSaved = 0
     }
 
     this.#waiting.push(connection)
   }
 
-  #gathered(): void {
-    this.#timerSet = false
+  #onTimer(): void {
+    this.#isTimerSet = false
     this.#flushAll()
-    this.#gathering = this.#saved >= SAVED_MIN
-    this.#nearEvents = this.#gathering ? 1 : Math.min(this.#nearEvents * 2, NEAR_EVENTS_MAX)
-    this.#nearUntilTry = this.#nearEvents
+
+    // Keep using timers if this one was worth its cost, and back off if it was not.
+    this.#isGathering = this.#messagesSaved >= SAVED_MIN
+    this.#backoffEvents = this.#isGathering ? 1 : Math.min(this.#backoffEvents * 2, NEAR_EVENTS_MAX)
+    this.#eventsUntilTry = this.#backoffEvents
   }
 
   #flushAll(): void {
@@ -245,7 +255,7 @@ export class FrameBatcher {
         this.#flush(connection)
       }
 
-      if (connection.stale) {
+      if (connection.needsSaving) {
         this.#connections.save(connection)
       }
     }
@@ -258,25 +268,27 @@ export class FrameBatcher {
     // Fast path: most members are sent one frame, which needs no new queue.
     if (connection.queue.length === 1) {
       sendTo(connection.socket, connection.queue.pop() as Uint8Array)
-      this.#saved--
+      this.#messagesSaved--
       return
     }
 
     const frames = connection.queue
     connection.queue = []
 
-    const messages = this.#packed(frames)
+    const messages = this.#pack(frames)
     for (const message of messages) {
       sendTo(connection.socket, message)
     }
 
-    this.#saved -= messages.length
+    this.#messagesSaved -= messages.length
   }
 
   /** Most members receive the same broadcast frames, so those frames are packed only once. */
-  #packed(frames: readonly Uint8Array[]): readonly Uint8Array[] {
+  #pack(frames: readonly Uint8Array[]): readonly Uint8Array[] {
     const before = this.#packedFrames
-    if (frames.length !== before.length || frames.some((frame, i) => frame !== before[i])) {
+    const isSame =
+      frames.length === before.length && frames.every((frame, i) => frame === before[i])
+    if (!isSame) {
       this.#packedFrames = frames
       this.#packedMessages = messagesOf(frames)
     }

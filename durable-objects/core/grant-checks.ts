@@ -11,24 +11,24 @@ import type { GrantQuestion } from './feature.ts'
 import { retryOnce } from './object-calls.ts'
 
 export class GrantChecks {
-  readonly #place: Omit<GrantQuestion, 'grant'>
-  /** The questions that have no answer yet. */
-  readonly #pending = new Set<{ readonly userId: string; isOvertaken: boolean }>()
+  readonly #context: Omit<GrantQuestion, 'grant'>
+  /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
+  readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
 
-  constructor(place: Omit<GrantQuestion, 'grant'>) {
-    this.#place = place
+  constructor(context: Omit<GrantQuestion, 'grant'>) {
+    this.#context = context
   }
 
   /** Never rejects. A grant that could not be checked is `busy`, so its client tries again. */
   async statusOf(grant: Grant): Promise<GrantStatus> {
     for (;;) {
-      const question = { userId: grant.userId, isOvertaken: false }
-      this.#pending.add(question)
+      const check = { userId: grant.userId, isOutdated: false }
+      this.#pending.add(check)
 
-      const status = await this.#ask(grant)
-      this.#pending.delete(question)
+      const status = await this.#requestStatus(grant)
+      this.#pending.delete(check)
 
-      if (status !== 'valid' || !question.isOvertaken) {
+      if (status !== 'valid' || !check.isOutdated) {
         return status
       }
     }
@@ -36,16 +36,22 @@ export class GrantChecks {
 
   /** An answer that is on its way may be older than this revocation, so we ask again. */
   noteRevocation(userId: string): void {
-    for (const question of this.#pending) {
-      question.isOvertaken ||= question.userId === userId
+    for (const check of this.#pending) {
+      if (check.userId === userId) {
+        check.isOutdated = true
+      }
     }
   }
 
-  async #ask(grant: Grant): Promise<GrantStatus> {
+  async #requestStatus(grant: Grant): Promise<GrantStatus> {
     const { checkGrant } = EdgeObject.features.find((feature) => feature.checkGrant) ?? {}
 
+    if (checkGrant === undefined) {
+      return 'valid'
+    }
+
     try {
-      return checkGrant ? await retryOnce(() => checkGrant({ ...this.#place, grant })) : 'valid'
+      return await retryOnce(() => checkGrant({ ...this.#context, grant }))
     } catch (error) {
       // Rooms must keep working when Cloudflare accepts no more writes. Refusing a grant writes
       // nothing, and no revocation can be stored meanwhile.

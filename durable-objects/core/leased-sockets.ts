@@ -28,19 +28,23 @@ export interface LeaseOptions<State> extends SocketOptions<State> {
   onRevoked?(user: RevokedUser): void
 }
 
-interface HeldLease extends Lease {
+interface ActiveLease extends Lease {
   readonly untilMs: number
   readonly isInDoubt?: boolean
 }
 
-const startingNow = (lease: Lease) => ({ ...lease, untilMs: Date.now() + lease.lifetimeMs })
+function startLease(lease: Lease): ActiveLease {
+  return { ...lease, untilMs: Date.now() + lease.lifetimeMs }
+}
 
-const renewAtMs = (lease: HeldLease) =>
-  lease.isInDoubt ? 0 : lease.untilMs - renewalMarginMs(lease)
+/** Returns the time from which a lease may be renewed. A lease in doubt may be renewed at once. */
+function renewAtMs(lease: ActiveLease): number {
+  return lease.isInDoubt ? 0 : lease.untilMs - renewalMarginMs(lease)
+}
 
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #options: LeaseOptions<State>
-  readonly #leases = new WeakMap<WebSocket, HeldLease>()
+  readonly #leases = new WeakMap<WebSocket, ActiveLease>()
   /** The checks of new sockets' grants. An object cannot hibernate while one is under way. */
   readonly #firstChecks = new WeakMap<WebSocket, Promise<void>>()
   /**
@@ -58,16 +62,11 @@ export class LeasedSockets<State> extends Sockets<State> {
   override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
     const { lease, socket } = upgrade
     if (lease !== undefined) {
-      this.#hold(socket, startingNow(lease))
+      this.#setLease(socket, startLease(lease))
     }
 
-    super.add(
-      upgrade,
-      state,
-      { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
-      attachment,
-    )
-
+    const leaseId = lease && (tags.leaseId ?? crypto.randomUUID())
+    super.add(upgrade, state, { ...tags, leaseId }, attachment)
     this.#announceRenewal(socket)
 
     if (lease?.grant !== undefined) {
@@ -92,7 +91,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /** Returns the socket's lease, or undefined on an open edge. */
-  leaseOf(socket: WebSocket): HeldLease | undefined {
+  leaseOf(socket: WebSocket): ActiveLease | undefined {
     return this.#leases.get(socket)
   }
 
@@ -102,6 +101,7 @@ export class LeasedSockets<State> extends Sockets<State> {
    */
   async renew(id: string, lease: Lease): Promise<boolean> {
     this.closeExpired()
+
     const [socket] = this.find('leaseId', id)
     const before = socket && this.#leases.get(socket)
     if (socket === undefined || before?.peer !== lease.peer) {
@@ -128,14 +128,18 @@ export class LeasedSockets<State> extends Sockets<State> {
       }
     }
 
+    // The socket may have closed while we were checking the grant.
     const state = this.of(socket)
-    if (state !== undefined) {
-      this.#replaceLease(socket, startingNow(lease))
-      this.#announceRenewal(socket)
+    if (state === undefined) {
+      return true
+    }
 
-      if (before.user !== lease.user || before.denied !== lease.denied) {
-        this.#options.onAccessChanged?.(state, lease)
-      }
+    this.#replaceLease(socket, startLease(lease))
+    this.#announceRenewal(socket)
+
+    const hasAccessChanged = before.user !== lease.user || before.denied !== lease.denied
+    if (hasAccessChanged) {
+      this.#options.onAccessChanged?.(state, lease)
     }
 
     return true
@@ -148,7 +152,7 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     const sockets = this.socketsOf(user.userId)
     for (const socket of sockets) {
-      const lease = this.#leases.get(socket) as HeldLease
+      const lease = this.#leases.get(socket) as ActiveLease
       const untilMs = Math.min(lease.untilMs, Date.now() + RENEWAL_GRACE_MS)
       this.#replaceLease(socket, { ...lease, untilMs, isInDoubt: true })
       this.#announceRenewal(socket)
@@ -230,24 +234,26 @@ export class LeasedSockets<State> extends Sockets<State> {
       return stored
     }
 
-    if (stored[1] !== undefined) {
-      this.#leases.set(socket, stored[1])
+    const [attachment, lease] = stored
+    if (lease !== undefined) {
+      this.#leases.set(socket, lease)
     }
 
-    return stored[0]
+    return attachment
   }
 
-  #hold(socket: WebSocket, lease: HeldLease): void {
+  #setLease(socket: WebSocket, lease: ActiveLease): void {
     this.#leases.set(socket, lease)
     this.#nextEndMs = Math.min(this.#nextEndMs, lease.untilMs)
   }
 
-  #replaceLease(socket: WebSocket, lease: HeldLease): void {
+  #replaceLease(socket: WebSocket, lease: ActiveLease): void {
     const attachment = this.attachmentOf(socket)
-    this.#hold(socket, lease)
+    this.#setLease(socket, lease)
     this.attach(socket, attachment)
   }
 
+  /** Tells the client its lease's id, and when to renew that lease. */
   #announceRenewal(socket: WebSocket): void {
     const lease = this.#leases.get(socket)
     if (lease === undefined) {

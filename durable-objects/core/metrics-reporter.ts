@@ -83,15 +83,15 @@ export class MetricsReporter {
   async #sendChanges(): Promise<void> {
     this.#isSending = true
 
-    for (let failures = 0; this.#changes > 0; ) {
+    let failures = 0
+    while (this.#changes > 0) {
       const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
 
       // Awaiting even when there is no delay lets the event that caused the change finish first.
-      await (waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined)
-      const delayMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
-      const nowMs = Date.now()
-      this.#delayedUntilMs =
-        Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
+      const delay = waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined
+      await delay
+
+      this.#delayNextReport()
       this.#changes = 0
 
       try {
@@ -99,7 +99,9 @@ export class MetricsReporter {
       } catch {
         // No caller waits for a report, so the error cannot be returned to anyone. A failing
         // metrics service is visible in /health and in the routes that read from it.
-        const retryMs = RETRY_MS[failures++]
+        const retryMs = RETRY_MS[failures]
+        failures++
+
         if (retryMs === undefined) {
           break
         }
@@ -110,5 +112,14 @@ export class MetricsReporter {
     }
 
     this.#isSending = false
+  }
+
+  /** Adds the delay for the changes in this report to what is left of the earlier delays. */
+  #delayNextReport(): void {
+    const nowMs = Date.now()
+    const leftMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_FREE_MS)
+    const addedMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+
+    this.#delayedUntilMs = nowMs + leftMs + addedMs
   }
 }

@@ -4,6 +4,7 @@
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 
+/** Lets one shard call the others of its network. A shard's object is named after its index. */
 export class Shards<Shard> {
   /** The index of the calling shard. */
   readonly index: number
@@ -18,8 +19,8 @@ export class Shards<Shard> {
     const { name = '' } = ctx.id
     const network = networkOfRoom(name)
     this.index = Number(name.slice(network.length + 1))
-    this.#others = new OrderedCalls((number) =>
-      namespace.getByName(roomObjectName(network, `${number}`)),
+    this.#others = new OrderedCalls((index) =>
+      namespace.getByName(roomObjectName(network, `${index}`)),
     )
     this.#self = self
   }
@@ -29,14 +30,14 @@ export class Shards<Shard> {
    * synchronously.
    */
   call<Result>(
-    number: number,
+    shardIndex: number,
     use: (shard: Shard) => Promise<Result> | Result,
   ): Promise<Result> | Result {
-    if (number === this.index) {
+    if (shardIndex === this.index) {
       return use(this.#self)
     }
 
-    return this.#others.call(number, use)
+    return this.#others.call(shardIndex, use)
   }
 }
 
@@ -60,15 +61,15 @@ export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> 
  */
 export class OrderedCalls<Key, Stub> {
   readonly #stubs = new Map<Key, Stub>()
-  readonly #stubOf: (key: Key) => Stub
+  readonly #createStub: (key: Key) => Stub
 
-  constructor(stubOf: (key: Key) => Stub) {
-    this.#stubOf = stubOf
+  constructor(createStub: (key: Key) => Stub) {
+    this.#createStub = createStub
   }
 
   call<Result>(key: Key, use: (stub: Stub) => Promise<Result> | Result): Promise<Result> {
     return retryOnce(async () => {
-      const stub = this.#stubs.get(key) ?? this.#stubOf(key)
+      const stub = this.#stubs.get(key) ?? this.#createStub(key)
       this.#stubs.set(key, stub)
 
       try {

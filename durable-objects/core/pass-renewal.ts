@@ -19,7 +19,9 @@ export async function renewedPassFrame(
   try {
     const { current } = await keyRing(suite.hash, secrets)
     const claims = { subject, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
-    return encode({ kind: 'pass', pass: await mintPass(suite.hash, current, network, claims) })
+    const pass = await mintPass(suite.hash, current, network, claims)
+
+    return encode({ kind: 'pass', pass })
   } catch (error) {
     const code = error instanceof RangeError ? 'misconfigured' : 'internal'
     return encode({ kind: 'refusal', code, refusedType: FRAME.passWanted, retryAfterMs: 0 })

@@ -11,7 +11,7 @@ export async function postJson(
   headers: object = {},
 ): Promise<boolean> {
   try {
-    const answer = await fetch(url, {
+    const response = await fetch(url, {
       method: 'POST',
       headers: { ...headers, 'Content-Type': 'application/json' },
       body: JSON.stringify(body),
@@ -19,8 +19,8 @@ export async function postJson(
       signal: AbortSignal.timeout(timeoutMs),
     })
 
-    await answer.body?.cancel()
-    return answer.ok
+    await response.body?.cancel()
+    return response.ok
   } catch {
     return false
   }

@@ -30,23 +30,23 @@ import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-messag
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { accessFrame, type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
-import type { BanTest, Refusal, RoomObserver } from './feature.ts'
+import type { BanTest, ObservedRoom, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
+import { SocketObject } from './socket-object.ts'
 import {
   ABNORMAL_CLOSURE,
   BAD_REQUEST,
   BUSY,
   type Closure,
-  SocketObject,
   type SocketSettings,
   type Upgrade,
 } from './sockets.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 
-const configOf = memoized(Object.keys(ROOM_SETTINGS) as (keyof RoomSettings)[], roomConfig)
+const readConfig = memoized(Object.keys(ROOM_SETTINGS) as (keyof RoomSettings)[], roomConfig)
 
 export class SignalingRoom extends SocketObject<Settings> {
   protected readonly className = 'SignalingRoom'
@@ -63,7 +63,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     this.#connections = new Connections(ctx, env, {
-      beforeClose: (connection, closure) => this.#closed(connection, closure),
+      beforeClose: (connection, closure) => this.#onClosed(connection, closure),
       onPeerClosed: (peer) => this.#receive({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
       onRevoked: (user) => this.#excludeAbsent(user),
@@ -73,41 +73,48 @@ export class SignalingRoom extends SocketObject<Settings> {
     const name = ctx.id.name ?? ''
     const network = networkOfRoom(name)
     const isGroup = name.startsWith(roomObjectName(network, GROUP_PREFIX))
-    this.#machine = new RoomMachine(this.#connections, configOf(env), isGroup)
+    this.#machine = new RoomMachine(this.#connections, readConfig(env), isGroup)
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#receive({ kind: 'slowReader', member: connection.member }),
     )
 
+    const room = this.#createObservedRoom(network)
+    for (const feature of EdgeObject.features) {
+      const observer = feature.observeRoom?.(room)
+      if (observer !== undefined) {
+        this.#observers.set(feature.name, observer)
+      }
+    }
+  }
+
+  /** Returns the part of this room that features may use. */
+  #createObservedRoom(network: string): ObservedRoom {
     const connections = this.#connections
-    const room = {
-      ctx,
-      env,
+
+    return {
+      ctx: this.ctx,
+      env: this.env,
       network,
-      close: (peer: Uint8Array, refusal: Refusal) => this.sockets.closePeer(peer, refusal),
+      close: (peer, refusal) => this.sockets.closePeer(peer, refusal),
       get memberCount() {
         return connections.count
       },
       hasClosedStale: () => this.sockets.hasClosedStale,
       members: () => connections.all(),
-      regionOf: (member: Member) => connections.regionOf(member),
-      payerOf: (member: Member) => connections.payerOf(member),
-      noteOf: (member: Member) => connections.noteOf(member),
-      saveNote: (member: Member, note: string) => connections.saveNote(member, note),
-      leaseOf: (member: Member) => connections.leaseOf(member),
-      banWhere: (isBanned: BanTest, refusal: Refusal) => this.#banWhere(isBanned, refusal),
-    }
-
-    for (const { name, observeRoom } of EdgeObject.features) {
-      const observer = observeRoom?.(room)
-      if (observer !== undefined) {
-        this.#observers.set(name, observer)
-      }
+      regionOf: (member) => connections.regionOf(member),
+      payerOf: (member) => connections.payerOf(member),
+      noteOf: (member) => connections.noteOf(member),
+      saveNote: (member, note) => connections.saveNote(member, note),
+      leaseOf: (member) => connections.leaseOf(member),
+      banWhere: (isBanned, refusal) => this.#banWhere(isBanned, refusal),
     }
   }
 
+  // ---- socket events ----------------------------------------------------------------------------
+
   protected accept(upgrade: Upgrade): Refusal | undefined {
     const { headers, lease } = upgrade
-    const join = joinOf(headers)
+    const join = parseJoinHeader(headers)
     if (join === undefined) {
       return BAD_REQUEST
     }
@@ -124,11 +131,11 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     const access = lease && accessFrame(join, lease)
-    this.#receive({ kind: 'join', join, access, source: this.#sourceOf(upgrade) }, upgrade)
+    this.#receive({ kind: 'join', join, access, source: this.#describeSource(upgrade) }, upgrade)
     return undefined
   }
 
-  #sourceOf({ caller: { address } }: Upgrade): JoinSource | undefined {
+  #describeSource({ caller: { address } }: Upgrade): JoinSource | undefined {
     const limit = connectionsMax(this.env)
     if (address === undefined || limit === 0) {
       return undefined
@@ -136,6 +143,36 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     return { hash: address, placesLeft: limit - this.sockets.find('address', address).length }
   }
+
+  protected override onRefused({ code }: Refusal): void {
+    this.#observe([{ kind: 'refuseJoin', code }], Date.now())
+  }
+
+  override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+    this.sockets.closeExpired()
+
+    const connection = this.sockets.of(socket)
+    if (connection === undefined) {
+      return
+    }
+
+    if (typeof message === 'string') {
+      return this.#receive({ kind: 'text', from: connection.member, length: message.length })
+    }
+
+    this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
+  }
+
+  #onClosed({ member }: Connection, closure: Closure): void {
+    const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
+    if (refusal === undefined) {
+      this.#receive({ kind: 'disconnect', member, code })
+    } else {
+      this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
+    }
+  }
+
+  // ---- calls from the Worker --------------------------------------------------------------------
 
   /** Called by the Worker when it has denied access to an endpoint that tried to reconnect. */
   revoke(endpoint: Endpoint): void {
@@ -147,12 +184,198 @@ export class SignalingRoom extends SocketObject<Settings> {
   connected(): { readonly peer: Uint8Array; readonly user: string }[] {
     this.sockets.closeExpired()
     const connections = this.#connections
-    const silentBeforeMs = Date.now() - configOf(this.env).presenceTimeoutMs
+    const silentBeforeMs = Date.now() - readConfig(this.env).presenceTimeoutMs
+
+    const isLive = (member: Member) =>
+      Math.max(member.activeAtMs, connections.lastPingMs(member)) >= silentBeforeMs
 
     return [...connections.all()]
-      .filter((each) => Math.max(each.activeAtMs, connections.lastPingMs(each)) >= silentBeforeMs)
+      .filter(isLive)
       .sort((one, other) => one.connectedAtMs - other.connectedAtMs)
-      .map((each) => ({ peer: each.peer, user: connections.leaseOf(each)?.user ?? '{}' }))
+      .map((member) => ({ peer: member.peer, user: connections.leaseOf(member)?.user ?? '{}' }))
+  }
+
+  /**
+   * Passes data from a feature's code in the Worker or in another object to that feature's observer
+   * in this room.
+   */
+  callFeature(feature: string, data: unknown): void {
+    this.#observers.get(feature)?.call?.(data)
+  }
+
+  /** Called by the health route to check that objects of this class are working. */
+  probe(): { readonly members: number; readonly drops: ReturnType<DropCounts['all']> } {
+    return { members: this.#connections.count, drops: this.#drops.all() }
+  }
+
+  // ---- the machine ------------------------------------------------------------------------------
+
+  #receive(input: RoomInput, joining?: Upgrade): void {
+    const nowMs = Date.now()
+    this.#batcher.begin(nowMs)
+
+    const effects = this.#machine.receive(input, nowMs)
+    for (const effect of effects) {
+      this.#perform(effect, nowMs, joining)
+    }
+
+    this.#batcher.end()
+
+    if ('from' in input) {
+      this.#reportToAdmissions(input.from, effects)
+    }
+
+    this.#observe(effects, nowMs)
+    this.#stayAwake(nowMs)
+  }
+
+  #perform(effect: RoomEffect, nowMs: number, joining: Upgrade | undefined): void {
+    switch (effect.kind) {
+      case 'send': {
+        const connection = this.#connections.connectionOf(effect.to)
+        if (connection !== undefined) {
+          this.#batcher.send(connection, effect.frame)
+        }
+
+        return
+      }
+
+      case 'sendAll': {
+        const except = effect.except && this.#connections.connectionOf(effect.except)
+        const skipped = this.#batcher.sendAll(except, effect.frame, effect.lossy, effect.only)
+        if (skipped > 0) {
+          this.#drop('slow-receiver', skipped, nowMs)
+        }
+
+        return
+      }
+
+      case 'save': {
+        const connection = this.#connections.connectionOf(effect.member)
+        if (connection !== undefined) {
+          this.#batcher.save(connection)
+        }
+
+        return
+      }
+
+      case 'reduceUnread': {
+        const connection = this.#connections.connectionOf(effect.member)
+        if (connection !== undefined) {
+          connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
+        }
+
+        return
+      }
+
+      case 'accept':
+        if (joining !== undefined) {
+          this.#addMember(effect.member, joining)
+        }
+        return
+
+      case 'refuseJoin':
+        return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
+
+      case 'remove': {
+        const connection = this.#connections.connectionOf(effect.member)
+        if (connection?.member !== effect.member) {
+          return
+        }
+
+        this.#batcher.finish(connection)
+        this.#connections.remove(connection, effect.code, effect.retryAfterMs)
+        return
+      }
+
+      case 'checkBan':
+        return this.ctx.waitUntil(this.sockets.closePeerIfBanned(effect.peer))
+
+      case 'renewPass':
+        return this.ctx.waitUntil(this.#renewPass(effect.member))
+
+      case 'featureMessage':
+        return this.#deliverToFeature(effect.from, effect.message, nowMs)
+
+      case 'drop':
+        return this.#drops.count(effect.reason)
+    }
+  }
+
+  #addMember(member: Member, upgrade: Upgrade): void {
+    // A member that resumes first gets the frames that were queued for its previous socket.
+    const previous = this.#connections.connectionOf(member)
+    if (previous !== undefined) {
+      this.#batcher.finish(previous)
+    }
+
+    const connection = this.#connections.add(member, upgrade)
+
+    const pass = upgrade.headers.get(NEW_PASS_HEADER)
+    if (pass !== null) {
+      this.#batcher.send(connection, encode({ kind: 'pass', pass }))
+    }
+
+    if (upgrade.lease !== undefined) {
+      this.#announceAccess(connection, upgrade.lease)
+    }
+  }
+
+  /** Renews a member's pass. The member may leave while the pass is being signed. */
+  async #renewPass(member: Member): Promise<void> {
+    if (!this.sockets.areCurrent) {
+      return
+    }
+
+    const network = networkOfRoom(this.ctx.id.name ?? '')
+    const answer = await renewedPassFrame(this.env, network, member.peer)
+
+    const connection = this.#connections.connectionOf(member)
+    if (connection?.member !== member) {
+      return
+    }
+
+    this.#batcher.begin(Date.now())
+    this.#batcher.send(connection, answer)
+    this.#batcher.end()
+  }
+
+  /** A pending timer prevents hibernation. That time is billed, so the machine rarely asks. */
+  #stayAwake(nowMs: number): void {
+    const untilMs = this.#machine.awakeUntilMs
+    if (untilMs === this.#awakeUntilMs) {
+      return
+    }
+
+    this.#awakeUntilMs = untilMs
+
+    if (this.#awakeTimer !== undefined) {
+      clearTimeout(this.#awakeTimer)
+    }
+
+    this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
+  }
+
+  // ---- access -----------------------------------------------------------------------------------
+
+  /**
+   * Sends a new member's rights to the existing members, and sends the existing members' rights to
+   * the new member. This must happen before the join is announced and the roster is sent.
+   */
+  #announceAccess(joiner: Connection, lease: Lease): void {
+    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
+    for (const [socket, { member }] of this.sockets.all) {
+      const known = this.sockets.leaseOf(socket)
+      if (known !== undefined) {
+        this.#batcher.send(joiner, accessFrame(member, known))
+      }
+    }
+  }
+
+  #announceNewAccess(connection: Connection, lease: Lease): void {
+    this.#batcher.begin(Date.now())
+    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
+    this.#batcher.end()
   }
 
   #banWhere(isBanned: BanTest, refusal: Refusal): void {
@@ -183,101 +406,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     })
   }
 
-  protected override onRefused({ code }: Refusal): void {
-    this.#observe([{ kind: 'refuseJoin', code }], Date.now())
-  }
-
-  /**
-   * Passes data from a feature's code in the Worker or in another object to that feature's observer
-   * in this room.
-   */
-  callFeature(feature: string, data: unknown): void {
-    this.#observers.get(feature)?.call?.(data)
-  }
-
-  #announceNewAccess(connection: Connection, lease: Lease): void {
-    this.#batcher.begin(Date.now())
-    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
-    this.#batcher.end()
-  }
-
-  /**
-   * Sends a new member's rights to the existing members, and sends the existing members' rights to
-   * the new member. This must happen before the join is announced and the roster is sent.
-   */
-  #announceAccess(joiner: Connection, lease: Lease): void {
-    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
-    for (const [socket, { member }] of this.sockets.all) {
-      const known = this.sockets.leaseOf(socket)
-      if (known !== undefined) {
-        this.#batcher.send(joiner, accessFrame(member, known))
-      }
-    }
-  }
-
-  override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.sockets.closeExpired()
-
-    const connection = this.sockets.of(socket)
-    if (connection === undefined) {
-      return
-    }
-
-    if (typeof message === 'string') {
-      return this.#receive({ kind: 'text', from: connection.member, length: message.length })
-    }
-
-    this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
-  }
-
-  #closed({ member }: Connection, closure: Closure): void {
-    const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
-    if (refusal === undefined) {
-      this.#receive({ kind: 'disconnect', member, code })
-    } else {
-      this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
-    }
-  }
-
-  /** Called by the health route to check that objects of this class are working. */
-  probe(): { readonly members: number; readonly drops: ReturnType<DropCounts['all']> } {
-    return { members: this.#connections.count, drops: this.#drops.all() }
-  }
-
-  #receive(input: RoomInput, joining?: Upgrade): void {
-    const nowMs = Date.now()
-    this.#batcher.begin(nowMs)
-
-    const effects = this.#machine.receive(input, nowMs)
-    for (const effect of effects) {
-      this.#perform(effect, nowMs, joining)
-    }
-
-    this.#batcher.end()
-
-    if ('from' in input) {
-      this.#reportToAdmissions(input.from, effects)
-    }
-
-    this.#observe(effects, nowMs)
-    this.#stayAwake(nowMs)
-  }
-
-  /** A pending timer prevents hibernation. That time is billed, so the machine rarely asks. */
-  #stayAwake(nowMs: number): void {
-    const untilMs = this.#machine.awakeUntilMs
-    if (untilMs === this.#awakeUntilMs) {
-      return
-    }
-
-    this.#awakeUntilMs = untilMs
-
-    if (this.#awakeTimer !== undefined) {
-      clearTimeout(this.#awakeTimer)
-    }
-
-    this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
-  }
+  // ---- features ---------------------------------------------------------------------------------
 
   /**
    * Reports a member's activity and dropped frames to features such as the blacklist. Activity
@@ -314,9 +443,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#observe([{ kind: 'drop', reason, times }], nowMs)
   }
 
-  #toFeature(from: Member, message: Uint8Array, nowMs: number): void {
+  #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
     const observer = this.#observers.get(feature)
+
     const reason =
       observer?.receive === undefined ? 'unexpected' : observer.receive(from, bytes, nowMs)
     if (reason === undefined) {
@@ -326,126 +456,9 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#drop(reason, 1, nowMs)
     this.sockets.admissions.dropped(from.peer, reason)
   }
-
-  /** Renews a member's pass. The member may leave while the pass is being signed. */
-  async #renewPass(member: Member): Promise<void> {
-    if (!this.sockets.areCurrent) {
-      return
-    }
-
-    const answer = await renewedPassFrame(
-      this.env,
-      networkOfRoom(this.ctx.id.name ?? ''),
-      member.peer,
-    )
-
-    const connection = this.#connections.connectionOf(member)
-    if (connection?.member !== member) {
-      return
-    }
-
-    this.#batcher.begin(Date.now())
-    this.#batcher.send(connection, answer)
-    this.#batcher.end()
-  }
-
-  #perform(effect: RoomEffect, nowMs: number, joining: Upgrade | undefined): void {
-    switch (effect.kind) {
-      case 'send': {
-        const connection = this.#connections.connectionOf(effect.to)
-        if (connection !== undefined) {
-          this.#batcher.send(connection, effect.frame)
-        }
-
-        return
-      }
-
-      case 'sendAll': {
-        const skipped = this.#batcher.sendAll(
-          effect.except && this.#connections.connectionOf(effect.except),
-          effect.frame,
-          effect.lossy,
-          effect.only,
-        )
-
-        if (skipped > 0) {
-          this.#drop('slow-receiver', skipped, nowMs)
-        }
-
-        return
-      }
-
-      case 'save': {
-        const connection = this.#connections.connectionOf(effect.member)
-        if (connection !== undefined) {
-          this.#batcher.save(connection)
-        }
-
-        return
-      }
-
-      case 'reduceUnread': {
-        const connection = this.#connections.connectionOf(effect.member)
-        if (connection !== undefined) {
-          connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
-        }
-
-        return
-      }
-
-      case 'accept': {
-        if (joining === undefined) {
-          return
-        }
-
-        const resuming = this.#connections.connectionOf(effect.member)
-        if (resuming !== undefined) {
-          this.#batcher.finish(resuming)
-        }
-
-        const connection = this.#connections.add(effect.member, joining)
-        const pass = joining.headers.get(NEW_PASS_HEADER)
-        if (pass !== null) {
-          this.#batcher.send(connection, encode({ kind: 'pass', pass }))
-        }
-
-        if (joining.lease !== undefined) {
-          this.#announceAccess(connection, joining.lease)
-        }
-
-        return
-      }
-
-      case 'refuseJoin':
-        return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
-
-      case 'remove': {
-        const connection = this.#connections.connectionOf(effect.member)
-        if (connection?.member !== effect.member) {
-          return
-        }
-
-        this.#batcher.finish(connection)
-        this.#connections.remove(connection, effect.code, effect.retryAfterMs)
-        return
-      }
-
-      case 'checkBan':
-        return this.ctx.waitUntil(this.sockets.closePeerIfBanned(effect.peer))
-
-      case 'renewPass':
-        return this.ctx.waitUntil(this.#renewPass(effect.member))
-
-      case 'featureMessage':
-        return this.#toFeature(effect.from, effect.message, nowMs)
-
-      case 'drop':
-        return this.#drops.count(effect.reason)
-    }
-  }
 }
 
-function joinOf(headers: Headers): JoinFrame | undefined {
+function parseJoinHeader(headers: Headers): JoinFrame | undefined {
   const bytes = fromBase64url(headers.get(JOIN_HEADER) ?? '')
   const frame = bytes && tryDecode(bytes)
   return frame?.kind === 'join' ? frame : undefined

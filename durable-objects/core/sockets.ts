@@ -15,12 +15,7 @@
 // that socket is stale, all sockets are closed before the object sees any of them. The object and
 // its clients recover from this as they would from a crash.
 
-import type {
-  Grant,
-  GrantStatus,
-  RevokedUser,
-  SocketHolder,
-} from '../../protocol/core/access/grant.ts'
+import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
@@ -33,43 +28,12 @@ import {
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
-import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
+import { Admissions } from './admissions.ts'
+import type { TraceSettings } from './edge-object.ts'
+import type { Refusal } from './feature.ts'
 import { GrantChecks } from './grant-checks.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'
-
-/** Combines the admission checks of all enabled features, such as the blacklist. */
-export class Admissions implements PeerAdmission {
-  readonly #all: readonly PeerAdmission[]
-
-  constructor(object: ConnectedObject) {
-    this.#all = EdgeObject.features.flatMap((feature) => feature.admit?.(object) ?? [])
-  }
-
-  admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
-    const answers = this.#all.map((each) => each.admit(peer))
-    const isRefusal = (answer: (typeof answers)[number]) => answer !== undefined
-
-    if (!answers.some((answer) => answer instanceof Promise)) {
-      return answers.find(isRefusal)
-    }
-
-    return Promise.all(answers).then((known) => known.find(isRefusal))
-  }
-
-  peerActive(peer: Uint8Array): void {
-    for (const each of this.#all) {
-      each.peerActive(peer)
-    }
-  }
-
-  dropped(peer: Uint8Array, reason: string): void {
-    for (const each of this.#all) {
-      each.dropped(peer, reason)
-    }
-  }
-}
 
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
@@ -116,7 +80,7 @@ export interface Tags extends Omit<SocketCaller, 'grant'> {
   readonly [name: string]: string | number | undefined
 }
 
-interface Details {
+interface SocketDetails {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
   /**
@@ -144,9 +108,9 @@ export class Upgrade {
   readonly #client: WebSocket
 
   constructor({ headers, url }: Request) {
-    const pair = new WebSocketPair()
-    this.#client = pair[0]
-    this.socket = pair[1]
+    const { 0: client, 1: server } = new WebSocketPair()
+    this.#client = client
+    this.socket = server
     this.headers = headers
     this.caller = socketCallerOf(url)
     this.lease = parseLease(headers.get(LEASE_HEADER))
@@ -176,6 +140,7 @@ export class Upgrade {
   }
 }
 
+/** The open sockets of one object, each with a value of type `State`. */
 export class Sockets<State> {
   readonly admissions: Admissions
   protected readonly grants: GrantChecks
@@ -183,7 +148,7 @@ export class Sockets<State> {
   protected readonly env: SocketSettings
   readonly #options: SocketOptions<State>
   readonly #open = new Map<WebSocket, State>()
-  readonly #details = new WeakMap<WebSocket, Details>()
+  readonly #details = new WeakMap<WebSocket, SocketDetails>()
   readonly #unread: UnreadBytes
   /**
    * Identifies the settings under which the open sockets were admitted. It is initially derived
@@ -195,6 +160,7 @@ export class Sockets<State> {
    * those sockets.
    */
   hasClosedStale = false
+  /** True once a restored socket has shown that the sockets are not stale. */
   #isChecked = false
   #isRestored = false
   #sweptAtMs = 0
@@ -217,7 +183,7 @@ export class Sockets<State> {
     this.grants = new GrantChecks({ env: env as SocketSettings & ServiceEnv, network, object })
   }
 
-  /** Returns undefined if the socket has been removed. */
+  /** Returns the socket's state, or undefined if the socket has been removed. */
   of(socket: WebSocket): State | undefined {
     return this.#open.get(socket) ?? this.#restore(socket)
   }
@@ -253,7 +219,7 @@ export class Sockets<State> {
   }
 
   tagsOf(socket: WebSocket): Tags {
-    return this.#detailsOf(socket).tags
+    return this.#getDetails(socket).tags
   }
 
   /**
@@ -266,20 +232,12 @@ export class Sockets<State> {
    */
   admits(caller: SocketCaller): boolean {
     const { fingerprint = this.#fingerprint, address, peer } = caller
+
+    // This restores all sockets, which also closes those from before a deployment.
     const others = this.all
 
     if (fingerprint !== this.#fingerprint) {
-      const stale = [...others]
-
-      // Remove all stale sockets first, so that none of them is notified that the others have left.
-      for (const [socket] of stale) {
-        this.remove(socket, 'edge-changed')
-      }
-
-      for (const [socket, state] of stale) {
-        this.#end(socket, state, { refusal: 'edge-changed' })
-      }
-
+      this.#closeAllAsStale([...others])
       this.#fingerprint = fingerprint
     }
 
@@ -287,7 +245,12 @@ export class Sockets<State> {
       return false
     }
 
-    return address === undefined || this.countFrom(address) < (connectionsMax(this.env) || Infinity)
+    if (address === undefined) {
+      return true
+    }
+
+    const socketsMax = connectionsMax(this.env) || Infinity
+    return this.countFrom(address) < socketsMax
   }
 
   /** Accepts a socket. The platform allows ten tags, and `tags` may use three of them. */
@@ -298,7 +261,7 @@ export class Sockets<State> {
     attachment: unknown = state,
   ): void {
     const { version } = this.#options
-    const all = {
+    const allTags = {
       ...caller,
       grant: undefined,
       fingerprint: this.#fingerprint,
@@ -307,11 +270,11 @@ export class Sockets<State> {
       ...tags,
     }
 
-    const defined = Object.entries(all).filter(([, value]) => value !== undefined)
-    this.ctx.acceptWebSocket(
-      socket,
-      defined.map(([name, value]) => `${name}:${value}`),
-    )
+    const encodedTags = Object.entries(allTags)
+      .filter(([, value]) => value !== undefined)
+      .map(([name, value]) => `${name}:${value}`)
+
+    this.ctx.acceptWebSocket(socket, encodedTags)
     this.attach(socket, attachment)
     this.track(socket, state)
   }
@@ -328,7 +291,7 @@ export class Sockets<State> {
    * few tokens.
    */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
-    const { paidUntilMs } = this.#detailsOf(socket)
+    const { paidUntilMs } = this.#getDetails(socket)
     const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
     if (paid.ok) {
       paidUntilMs.set(rate, paid.paidUntilMs)
@@ -359,7 +322,7 @@ export class Sockets<State> {
    * afterwards.
    */
   noteActive(socket: WebSocket): void {
-    const { peer } = this.#detailsOf(socket)
+    const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
       this.admissions.peerActive(peer)
     }
@@ -367,7 +330,7 @@ export class Sockets<State> {
 
   /** Records an offence by the client, which can lead to a ban. */
   noteDropped(socket: WebSocket, reason: string): void {
-    const { peer } = this.#detailsOf(socket)
+    const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
       this.admissions.dropped(peer, reason)
     }
@@ -384,10 +347,12 @@ export class Sockets<State> {
     }
 
     const { address, peer } = this.tagsOf(socket)
-    return (
-      this.#unread.add(socket, address ?? peer, length, Date.now()) ||
-      this.exceeded(socket, 'slow-reader')
-    )
+    const hasRoom = this.#unread.add(socket, address ?? peer, length, Date.now())
+    if (!hasRoom) {
+      return this.exceeded(socket, 'slow-reader')
+    }
+
+    return true
   }
 
   /**
@@ -400,10 +365,12 @@ export class Sockets<State> {
     activeAtMs = this.tagsOf(socket).openedAtMs ?? 0,
   ): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
-    return (
-      activeAtMs < sinceMs &&
-      (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
-    )
+    if (activeAtMs >= sinceMs) {
+      return false
+    }
+
+    const pingedAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0
+    return pingedAtMs < sinceMs
   }
 
   /**
@@ -443,7 +410,7 @@ export class Sockets<State> {
 
   /** Closes a socket that was accepted before the blacklist was checked, if its peer is banned. */
   protected async closeIfBanned(socket: WebSocket): Promise<void> {
-    const { peer } = this.#detailsOf(socket)
+    const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
       await this.closePeerIfBanned(peer)
     }
@@ -526,8 +493,9 @@ export class Sockets<State> {
   protected readTags(socket: WebSocket): Tags {
     const tags: Record<string, string | number> = {}
     for (const tag of this.ctx.getTags(socket)) {
-      const at = tag.indexOf(':')
-      const [name, value] = [tag.slice(0, at), tag.slice(at + 1)]
+      const colon = tag.indexOf(':')
+      const name = tag.slice(0, colon)
+      const value = tag.slice(colon + 1)
       tags[name] = NUMERIC_TAGS.includes(name) ? Number(value) : value
     }
 
@@ -550,9 +518,21 @@ export class Sockets<State> {
     closeWith(socket, code, retryAfterMs)
   }
 
+  /** Handles a socket that has exceeded a limit. Returns false, for the caller to pass on. */
   protected exceeded(socket: WebSocket, code: RefusalCode): false {
     this.close(socket, code)
     return false
+  }
+
+  #closeAllAsStale(stale: readonly [WebSocket, State][]): void {
+    // Remove all stale sockets first, so that none of them is notified that the others have left.
+    for (const [socket] of stale) {
+      this.remove(socket, 'edge-changed')
+    }
+
+    for (const [socket, state] of stale) {
+      this.#end(socket, state, { refusal: 'edge-changed' })
+    }
   }
 
   #end(socket: WebSocket, state: State, closure: Closure): void {
@@ -597,20 +577,20 @@ export class Sockets<State> {
       return false
     }
 
-    for (const each of new Set([socket, ...this.held()])) {
-      if (this.#open.has(each) || this.attachmentOf(each) === null) {
+    for (const stale of new Set([socket, ...this.held()])) {
+      if (this.#open.has(stale) || this.attachmentOf(stale) === null) {
         continue
       }
 
-      this.detach(each)
-      this.sendClose(each, 'edge-changed')
+      this.detach(stale)
+      this.sendClose(stale, 'edge-changed')
     }
 
     this.hasClosedStale = true
     return true
   }
 
-  #detailsOf(socket: WebSocket): Details {
+  #getDetails(socket: WebSocket): SocketDetails {
     let details = this.#details.get(socket)
     if (details === undefined) {
       const tags = this.readTags(socket)
@@ -625,98 +605,4 @@ export class Sockets<State> {
 
     return details
   }
-}
-
-/** What leased-sockets.ts adds to `Sockets`. */
-interface Leases {
-  closeExpired(): void
-  renew(id: string, lease: Lease): Promise<boolean>
-}
-
-/**
- * The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has
- * admitted the client.
- */
-export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
-  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
-    SocketHolder &
-    Partial<Leases>
-  /**
-   * The name used in the object's trace spans. The name of the class itself does not survive
-   * minification.
-   */
-  protected abstract readonly className: string
-
-  /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
-  protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
-
-  /** Called when a new socket is refused for any reason. */
-  protected onRefused(_refusal: Refusal): void {}
-
-  /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
-  override fetch(request: Request): Response | Promise<Response> {
-    return tracedFetch(this.ctx, this.env, this.className, request, () => {
-      this.sockets.closeExpired?.()
-      const upgrade = new Upgrade(request)
-      const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
-
-      // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
-      // and then closed if the client is banned.
-      const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
-      return andThen(ban, (refusal) =>
-        andThen(refusal ?? this.accept(upgrade), (answer) => {
-          if (answer instanceof Response) {
-            return answer
-          }
-
-          if (answer !== undefined) {
-            this.onRefused(answer)
-            upgrade.refuse(answer)
-          }
-
-          return upgrade.response()
-        }),
-      )
-    })
-  }
-
-  override webSocketClose(
-    socket: WebSocket,
-    code: number,
-    reason: string,
-    wasClean: boolean,
-  ): void {
-    this.sockets.closeExpired?.()
-    this.sockets.closed(socket, code, reason, wasClean)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.webSocketClose(socket, ABNORMAL_CLOSURE, '', false)
-  }
-
-  /**
-   * Called by the Worker, after it has checked a client's access again. Resolves to false if the
-   * token has been revoked, which the Worker may not know yet.
-   */
-  async renewLease(id: string, lease: Lease): Promise<boolean> {
-    return (await this.sockets.renew?.(id, lease)) ?? true
-  }
-
-  hasSocketsOf(userId: string): boolean {
-    return this.sockets.hasSocketsOf(userId)
-  }
-
-  recheckSockets(user: RevokedUser): boolean | Promise<boolean> {
-    return this.sockets.recheckSockets(user)
-  }
-}
-
-/** A custom response, a refusal, or undefined if the socket was accepted. */
-export type AcceptResult = Response | Refusal | undefined
-
-function andThen<In, Out>(
-  value: In | Promise<In>,
-  next: (value: In) => Out | Promise<Out>,
-): Out | Promise<Out> {
-  return value instanceof Promise ? value.then(next) : next(value)
 }

@@ -7,7 +7,7 @@
 // that is only read must not create its tables. We do not use Drizzle's own migrator, because it is
 // asynchronous and would let other events run between two statements.
 
-import { getTableColumns, type Placeholder, sql } from 'drizzle-orm'
+import { getTableColumns, type Placeholder, type SQL, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
 import { customType, type SQLiteColumn, type SQLiteTable } from 'drizzle-orm/sqlite-core'
 import { deleteEverything, markStored } from './storage-events.ts'
@@ -166,11 +166,17 @@ export function placeholders<Name extends string>(
  */
 export function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[]) {
   const columns = getTableColumns(table)
-  const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
-  const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
-  const set = Object.fromEntries(
-    updated.map(([key, { name }]) => [key, sql.raw(`excluded.${snake(name)}`)]),
-  )
+  const toSnakeCase = (name: string) =>
+    name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+
+  // `excluded` is SQLite's name for the row that could not be inserted.
+  const set: Record<string, SQL> = {}
+  for (const [field, column] of Object.entries(columns)) {
+    if (!key.includes(column)) {
+      set[field] = sql.raw(`excluded.${toSnakeCase(column.name)}`)
+    }
+  }
+
   const values = placeholders(...Object.keys(columns))
 
   return db.insert(table).values(values).onConflictDoUpdate({ target: key, set }).prepare()

@@ -60,10 +60,11 @@ export class UnreadBytes {
   readonly #objectMax: number
   readonly #addressMax: number
   readonly #addresses = new Map<string | undefined, AddressBacklogs>()
-  readonly #backlogOf = new WeakMap<WebSocket, Backlog>()
+  readonly #backlogs = new WeakMap<WebSocket, Backlog>()
   #sentSinceCount = 0
   #countedAtMs = 0
   #socketMax = UNREAD_MAX
+  /** Set while the unread bytes of all sockets exceed `#objectMax`. */
   #fullSinceMs: number | undefined
 
   constructor(ctx: DurableObjectState, objectMax: number) {
@@ -79,14 +80,14 @@ export class UnreadBytes {
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
     const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
     if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) {
-      this.#count(nowMs)
+      this.#recountAll(nowMs)
     }
 
     if (this.#fullSinceMs !== undefined || this.isAtAddressLimit(address)) {
       return false
     }
 
-    const backlog = this.#backlogOf.get(socket) ?? this.#track(socket, address)
+    const backlog = this.#backlogs.get(socket) ?? this.#track(socket, address)
     if (socket.bufferedAmount > this.#socketMax + backlog.largestFrame) {
       return false
     }
@@ -100,11 +101,11 @@ export class UnreadBytes {
 
   isAtAddressLimit(name: string | undefined): boolean {
     const address = name === undefined ? undefined : this.#addresses.get(name)
-    return (
-      address !== undefined &&
-      address.upperBound > this.#addressMax &&
-      this.#countOf(address) > this.#addressMax
-    )
+    if (address === undefined || address.upperBound <= this.#addressMax) {
+      return false
+    }
+
+    return this.#recountAddress(address) > this.#addressMax
   }
 
   #track(socket: WebSocket, name: string | undefined): Backlog {
@@ -112,28 +113,34 @@ export class UnreadBytes {
     const backlog = { socket: new WeakRef(socket), address, largestFrame: 0 }
     address.backlogs.add(backlog)
     this.#addresses.set(name, address)
-    this.#backlogOf.set(socket, backlog)
+    this.#backlogs.set(socket, backlog)
 
     return backlog
   }
 
-  #count(nowMs: number): void {
+  #recountAll(nowMs: number): void {
     let sum = 0
     for (const address of this.#addresses.values()) {
-      sum += this.#countOf(address)
+      sum += this.#recountAddress(address)
     }
 
     this.#sentSinceCount = 0
     this.#countedAtMs = nowMs
     this.#socketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
-    this.#fullSinceMs = sum > this.#objectMax ? (this.#fullSinceMs ?? nowMs) : undefined
 
-    if (nowMs - (this.#fullSinceMs ?? nowMs) > UNREAD_RESTART_MS) {
+    if (sum <= this.#objectMax) {
+      this.#fullSinceMs = undefined
+      return
+    }
+
+    this.#fullSinceMs ??= nowMs
+    if (nowMs - this.#fullSinceMs > UNREAD_RESTART_MS) {
       this.#ctx.abort('too many unread bytes')
     }
   }
 
-  #countOf(address: AddressBacklogs): number {
+  /** Returns the address's unread bytes, and stops tracking its sockets that have none. */
+  #recountAddress(address: AddressBacklogs): number {
     address.upperBound = 0
 
     for (const backlog of address.backlogs) {
@@ -143,7 +150,7 @@ export class UnreadBytes {
       } else {
         address.backlogs.delete(backlog)
         if (socket !== undefined) {
-          this.#backlogOf.delete(socket)
+          this.#backlogs.delete(socket)
         }
       }
     }

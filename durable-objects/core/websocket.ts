@@ -47,9 +47,9 @@ export function closeWith(
  * responds. If the client used a close code that a server may not send, we reply with code 1000.
  */
 export function answerClose(socket: WebSocket, code: number, reason: string): void {
-  const sendable = code === 1000 || (code >= 3000 && code <= 4999)
+  const isSendable = code === 1000 || (code >= 3000 && code <= 4999)
   try {
-    socket.close(sendable ? code : 1000, sendable ? reason : '')
+    socket.close(isSendable ? code : 1000, isSendable ? reason : '')
   } catch {
     // The socket is already closed on both sides.
   }

@@ -17,11 +17,11 @@ import type {
   ShardLookup,
 } from '../../protocol/dht/shard/types.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
+import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
-import { Admissions } from '../core/sockets.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
 /**

@@ -14,13 +14,14 @@ import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
-import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
+import { NOTHING, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
+  type DocumentFrame,
   documentFrame,
   parseDocumentFrame,
   type Sender,
@@ -36,16 +37,12 @@ import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
 import { suite } from '../core/native-suite.ts'
-import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import { SocketObject } from '../core/socket-object.ts'
+import { BUSY, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { AttachmentList } from './attachment-list.ts'
-import {
-  type KeyStanding,
-  type LogClient,
-  LogServer,
-  NEW_DOCUMENT_COST,
-  type SocketRecord,
-} from './log-server.ts'
+import { NEW_DOCUMENT_COST } from './log-costs.ts'
+import { type KeyStanding, type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 
 /**
  * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
@@ -82,9 +79,27 @@ const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
-const EXPIRY = 'expiresAtMs'
+const EXPIRY_KEY = 'expiresAtMs'
 
-const shareFrame = (share: Share) => documentFrame('share', 0, encode(SHARE, share))
+function shareFrame(share: Share): Uint8Array {
+  return documentFrame('share', 0, encode(SHARE, share))
+}
+
+/** Returns the tokens that a frame costs regardless of its length. */
+function baseCost({ kind }: DocumentFrame): number {
+  switch (kind) {
+    case 'edit':
+    case 'presence':
+      return DOCUMENT_COST.live
+
+    case 'append':
+    case 'appendRun':
+      return DOCUMENT_COST.append
+
+    default:
+      return DOCUMENT_COST.request
+  }
+}
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -100,7 +115,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
-  #server = this.#load()
+  #server = this.#createServer()
   /**
    * True if the last caller had no lease, which means the edge is open. Only an open edge deletes
    * idle documents.
@@ -114,10 +129,191 @@ export class DocumentLog extends SocketObject<LogSettings> {
     }
   }
 
+  #createServer(): LogServer {
+    const settings = readSettings(SETTINGS, this.env)
+    const limits = fixedLimits({ DOCUMENT_CHECKPOINT_ENTRIES }, this.env)
+    return new LogServer({
+      rows: this.ctx.storage.kv,
+      suite,
+      bytesMax: settings.DOCUMENT_BYTES_MAX,
+      checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
+      nowMs: () => Date.now(),
+      welcome: (client) => {
+        for (const share of this.#shares()) {
+          client.send(shareFrame(share))
+        }
+      },
+      used: ({ payer }) => {
+        markStored(this.ctx.storage)
+        this.#noteUse(payer?.())
+        this.#scheduleErasure()
+      },
+    })
+  }
+
   /** Answers GET /health. */
   probe(): number {
     return this.#server.log.head.seq
   }
+
+  // ---- sockets ----------------------------------------------------------------------------------
+
+  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
+    const { sockets } = this
+    sockets.sweep()
+
+    if (!sockets.admits(upgrade.caller)) {
+      return BUSY
+    }
+
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+      this.#evictSocket()
+    }
+
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+      return BUSY
+    }
+
+    const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
+    const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
+    this.#isOpenEdge = upgrade.lease === undefined
+    sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
+
+    // The first frame travels with the upgrade, which saves a round trip.
+    await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
+
+    return undefined
+  }
+
+  override webSocketMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | undefined {
+    return this.#receive(socket, typeof message === 'string' ? NO_BYTES : new Uint8Array(message))
+  }
+
+  #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
+    this.sockets.closeExpired()
+
+    const client = this.sockets.of(socket)
+    if (client === undefined) {
+      return
+    }
+
+    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) {
+      this.sockets.close(socket, 'too-large')
+      return
+    }
+
+    const frame = parseDocumentFrame(bytes)
+    if (frame === undefined) {
+      this.sockets.close(socket, 'malformed')
+      return
+    }
+
+    const cost = baseCost(frame) + bytes.length * DOCUMENT_COST.perByte
+    if (!this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost)) {
+      return
+    }
+
+    if (frame.kind === 'sweep') {
+      this.sockets.sweep()
+      return
+    }
+
+    // Other members would append a live edit, even if it comes from a removed device. So an edit
+    // waits until the grant of a new socket has been checked.
+    const firstCheck = frame.kind === 'edit' ? this.sockets.firstCheckOf(socket) : undefined
+    if (firstCheck !== undefined) {
+      return firstCheck.then(() => this.#passToServer(socket, client, frame))
+    }
+
+    return this.#passToServer(socket, client, frame)
+  }
+
+  #passToServer(
+    socket: WebSocket,
+    client: LogClient,
+    frame: DocumentFrame,
+  ): Promise<void> | undefined {
+    const mayBeRevoked = this.sockets.of(socket) === undefined || this.sockets.isInDoubt(socket)
+    if (frame.kind === 'edit' && mayBeRevoked) {
+      return undefined
+    }
+
+    // After a failed write, memory may no longer match storage, so restart the object.
+    return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
+  }
+
+  #connect(socket: WebSocket, record: SocketRecord): LogClient {
+    const payer = () => this.sockets.tagsOf(socket).payer
+    const client: LogClient = {
+      record,
+      payer,
+      peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
+      sender: () => this.#describeSender(socket),
+      denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
+      send: (frame) => void this.sockets.send(socket, frame),
+      pay: (amount, options) => {
+        const account = options?.mayUseReserve ? withReserve(payer()) : payer()
+        return this.#budget.pay(account, { ...amount, retentionDays: RETENTION_DAYS_MAX })
+      },
+      confirmAccess: () => this.sockets.confirmAccess(socket),
+      standingOf: (id) => this.#standingOf(id, this.sockets.leaseOf(socket)),
+      release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
+      save: () => this.sockets.save(socket, record),
+      close: (refusal) => this.sockets.close(socket, refusal),
+    }
+
+    this.#server.clients.add(client)
+    return client
+  }
+
+  /** Only the lease for a room's document has claims, because claims apply to a room. */
+  #describeSender(socket: WebSocket): Sender {
+    const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
+    const lease = this.sockets.leaseOf(socket)
+    const { userId = lease?.grant?.userId, claims } = JSON.parse(lease?.user || '{}')
+
+    return { id: peerIdText(peer), userId, claims }
+  }
+
+  async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
+    if (lease === undefined) {
+      return 'usable'
+    }
+
+    const id = peerIdText(key)
+    const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
+    if (owner === undefined || owner.userId === lease.grant?.userId) {
+      return 'usable'
+    }
+
+    return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
+  }
+
+  /**
+   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member
+   * with the most sockets. This keeps one member from locking out the admin.
+   */
+  #evictSocket(): void {
+    const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
+    let candidates = bySlot.get(undefined)
+
+    // A document that is shared by password has only one member in its roster. That member's
+    // sockets are not evicted, since they would only replace each other.
+    if (candidates === undefined && this.#server.log.roster.version > 1) {
+      const largestFirst = [...bySlot.values()].sort((one, other) => other.length - one.length)
+      candidates = largestFirst[0]
+    }
+
+    const [socket] = candidates?.at(-1) ?? []
+    if (socket !== undefined) {
+      this.sockets.close(socket, 'edge-busy')
+    }
+  }
+
+  // ---- attachments ------------------------------------------------------------------------------
 
   isReadable(): boolean {
     const { roster } = this.#server.log
@@ -142,11 +338,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#attachments.delete(id)
   }
 
+  // ---- shares -----------------------------------------------------------------------------------
+
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
     const { roster } = this.#server.log
-    return (
-      !roster.isDeleted && roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
-    )
+    if (roster.isDeleted) {
+      return false
+    }
+
+    return roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
   }
 
   /**
@@ -157,7 +357,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { storage } = this.ctx
     const hasRoom = () => {
       const all = this.#shares()
-      return mayAddShare(all.filter(({ sender }) => sender === share.sender).length, all.length)
+      const fromSender = all.filter(({ sender }) => sender === share.sender)
+      return mayAddShare(fromSender.length, all.length)
     }
 
     if (storage.kv.get(shareKey(share)) !== undefined) {
@@ -168,14 +369,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return false
     }
 
-    const { rows, bytes } = this.#server.log.bytes === 0 ? NEW_DOCUMENT_COST : { rows: 0, bytes: 0 }
-    const cost = {
-      rows: rows + 2,
-      bytes: bytes + shareFrame(share).length,
+    const isNewObject = this.#server.log.bytes === 0
+    const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
+    await this.#budget.pay(payer, {
+      rows: creation.rows + 2,
+      bytes: creation.bytes + shareFrame(share).length,
       retentionDays: RETENTION_DAYS_MAX,
-    }
-
-    await this.#budget.pay(payer, cost)
+    })
 
     // Other shares may have arrived while the payment was pending.
     if (!hasRoom()) {
@@ -215,42 +415,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
     }
   }
 
-  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
-    const { sockets } = this
-    sockets.sweep()
-
-    if (!sockets.admits(upgrade.caller)) {
-      return BUSY
-    }
-
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
-      this.#evict()
-    }
-
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
-      return BUSY
-    }
-
-    const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
-    const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
-    this.#isOpenEdge = upgrade.lease === undefined
-    sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
-    await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
-
-    return undefined
-  }
-
-  override webSocketMessage(
-    socket: WebSocket,
-    message: ArrayBuffer | string,
-  ): Promise<void> | undefined {
-    return this.#receive(socket, typeof message === 'string' ? NO_BYTES : new Uint8Array(message))
-  }
+  // ---- erasure and expiry -----------------------------------------------------------------------
 
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
-    await this.#budget.release(await this.#server.eraseIfDue())
+
+    const freedBytes = await this.#server.eraseIfDue()
+    await this.#budget.release(freedBytes)
 
     if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
       return this.#deleteAttachments()
@@ -258,18 +430,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
     this.#scheduleErasure()
 
+    // The time for undeleting may have run out since the check above.
     if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
       return this.#deleteAttachments()
     }
 
-    if (
-      this.#idleMs === 0 ||
-      [...this.sockets.all.values()].some(({ record }) => record.isPresent)
-    ) {
+    return this.#deleteIfIdle()
+  }
+
+  /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
+  async #deleteIfIdle(): Promise<void> {
+    const isInUse = [...this.sockets.all.values()].some(({ record }) => record.isPresent)
+    if (this.#idleMs === 0 || isInUse) {
       this.#postponeExpiry()
     }
 
-    const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
+    const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY_KEY)
     if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
       return this.#alarm.noLaterThan(expiresAtMs)
     }
@@ -284,7 +460,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       }
 
       await deleteEverything(this.ctx.storage)
-      this.#server = this.#load()
+      this.#server = this.#createServer()
     })
   }
 
@@ -306,46 +482,25 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.env.DOCUMENT_IDLE_MS)
   }
 
-  #load(): LogServer {
-    const settings = readSettings(SETTINGS, this.env)
-    const limits = fixedLimits({ DOCUMENT_CHECKPOINT_ENTRIES }, this.env)
-    return new LogServer({
-      rows: this.ctx.storage.kv,
-      suite,
-      bytesMax: settings.DOCUMENT_BYTES_MAX,
-      checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
-      nowMs: () => Date.now(),
-      welcome: (client) => {
-        for (const share of this.#shares()) {
-          client.send(shareFrame(share))
-        }
-      },
-      used: ({ payer }) => {
-        markStored(this.ctx.storage)
-        this.#noteUse(payer?.())
-        this.#scheduleErasure()
-      },
-    })
-  }
-
   /**
    * Postpones the deletion of this document. The write is charged to the storage budget, so that
    * one address cannot keep any number of documents alive for free. Storing the first expiry time
    * is included in the cost of creating the document.
    */
   #noteUse(payer: Payer): void {
-    const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) {
+    const storedExpiryMs = this.ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
+    if (payer === undefined || storedExpiryMs >= Date.now() + this.#idleMs) {
       return this.#postponeExpiry()
     }
 
-    const paid = this.#budget.tryToPay(payer, {
-      rows: 1,
-      bytes: 0,
-      retentionDays: RETENTION_DAYS_MAX,
+    const cost = { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX }
+    const postponing = this.#budget.tryToPay(payer, cost).then((isPaid) => {
+      if (isPaid) {
+        this.#postponeExpiry()
+      }
     })
 
-    this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
+    this.ctx.waitUntil(postponing)
   }
 
   /**
@@ -355,132 +510,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
-    const storedAtMs = kv.get<number>(EXPIRY) ?? 0
+    const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
 
     if (idleMs === 0 || this.#isOpenEdge === false) {
-      storedAtMs > 0 && kv.delete(EXPIRY)
+      if (storedExpiryMs > 0) {
+        kv.delete(EXPIRY_KEY)
+      }
+
       return
     }
 
-    if (storedAtMs >= Date.now() + idleMs) {
+    if (storedExpiryMs >= Date.now() + idleMs) {
       return
     }
 
     const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
-    kv.put(EXPIRY, expiresAtMs)
+    kv.put(EXPIRY_KEY, expiresAtMs)
     this.#alarm.noLaterThan(expiresAtMs)
-  }
-
-  #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
-    this.sockets.closeExpired()
-
-    const client = this.sockets.of(socket)
-    if (client === undefined) {
-      return
-    }
-
-    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) {
-      this.sockets.close(socket, 'too-large')
-      return
-    }
-
-    const frame = parseDocumentFrame(bytes)
-    if (frame === undefined) {
-      this.sockets.close(socket, 'malformed')
-      return
-    }
-
-    const isLive = frame.kind === 'edit' || frame.kind === 'presence'
-    const isAppend = frame.kind === 'append' || frame.kind === 'appendRun'
-    const cost = DOCUMENT_COST[isLive ? 'live' : isAppend ? 'append' : 'request']
-    if (
-      !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
-    ) {
-      return
-    }
-
-    if (frame.kind === 'sweep') {
-      this.sockets.sweep()
-      return
-    }
-
-    // Other members would append a live edit, even if it comes from a removed device.
-    const handle = () => {
-      const isSuspect = this.sockets.of(socket) === undefined || this.sockets.isInDoubt(socket)
-      if (frame.kind === 'edit' && isSuspect) {
-        return undefined
-      }
-
-      // After a failed write, memory may no longer match storage, so restart the object.
-      return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
-    }
-
-    const firstCheck = frame.kind === 'edit' ? this.sockets.firstCheckOf(socket) : undefined
-    return firstCheck === undefined ? handle() : firstCheck.then(handle)
-  }
-
-  #connect(socket: WebSocket, record: SocketRecord): LogClient {
-    const payer = () => this.sockets.tagsOf(socket).payer
-    const client: LogClient = {
-      record,
-      payer,
-      peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
-      sender: () => this.#describeSender(socket),
-      denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
-      send: (frame) => void this.sockets.send(socket, frame),
-      pay: (amount, options) =>
-        this.#budget.pay(options?.mayUseReserve ? withReserve(payer()) : payer(), {
-          ...amount,
-          retentionDays: RETENTION_DAYS_MAX,
-        }),
-      confirmAccess: () => this.sockets.confirmAccess(socket),
-      standingOf: (id) => this.#standingOf(id, this.sockets.leaseOf(socket)),
-      release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
-      save: () => this.sockets.save(socket, record),
-      close: (refusal) => this.sockets.close(socket, refusal),
-    }
-
-    this.#server.clients.add(client)
-    return client
-  }
-
-  /** Only the lease for a room's document has claims, because claims apply to a room. */
-  #describeSender(socket: WebSocket): Sender {
-    const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
-    const lease = this.sockets.leaseOf(socket)
-    const { userId = lease?.grant?.userId, claims } = JSON.parse(lease?.user || '{}')
-
-    return { id: peerIdText(peer), userId, claims }
-  }
-
-  async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
-    if (lease === undefined) {
-      return 'usable'
-    }
-
-    const id = peerIdText(key)
-    const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
-    if (owner === undefined || owner.userId === lease.grant?.userId) {
-      return 'usable'
-    }
-
-    return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
-  }
-
-  /**
-   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member
-   * with the most sockets. This keeps one member from locking out the admin.
-   */
-  #evict(): void {
-    const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
-    const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-
-    // A document that is shared by password has only one member in its roster. That member's
-    // sockets are not evicted, since they would only replace each other.
-    const [socket] =
-      (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
-    if (socket !== undefined) {
-      this.sockets.close(socket, 'edge-busy')
-    }
   }
 }

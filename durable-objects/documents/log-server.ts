@@ -9,9 +9,8 @@ import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
@@ -27,7 +26,6 @@ import {
   KEY_ENVELOPE_BYTES,
   type LogEntry,
   needsSendRight,
-  parseLogEntry,
   positionOf,
 } from '../../protocol/documents/entry.ts'
 import {
@@ -55,20 +53,14 @@ import {
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
 import type { RosterChange, RosterSlot } from '../../protocol/documents/roster.ts'
+import {
+  envelopeBytes,
+  isPrepaidRemoval,
+  NEW_DOCUMENT_COST,
+  prepaymentFor,
+  storageCost,
+} from './log-costs.ts'
 import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
-
-/**
- * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
- * backup catalog.
- */
-export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
-
-/**
- * The roster entries that add a slot. Each pays in advance for the `remove` that will follow it.
- */
-const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace', 'group']
-/** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
-const REMOVAL_BYTES = SIZES.signature + 256
 
 /** The roster entries with which users shut a thief out, or undo what it has done. */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
@@ -146,6 +138,19 @@ const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
  */
 const uploads = new Map<LogClient, Uint8Array[]>()
 
+function dropOldestUploads(): void {
+  let partCount = [...uploads.values()].flat().length
+
+  for (const [client, parts] of uploads) {
+    if (partCount <= UPLOAD_PARTS_MAX) {
+      break
+    }
+
+    uploads.delete(client)
+    partCount -= parts.length
+  }
+}
+
 export class LogServer {
   readonly clients = new Set<LogClient>()
   readonly log: LogStore
@@ -181,7 +186,7 @@ export class LogServer {
     return this.#requests.run(async () => {
       try {
         if (this.clients.has(client)) {
-          await this.#request(client, frame)
+          await this.#handleRequest(client, frame)
         }
       } catch (error) {
         if (!(error instanceof WireError)) {
@@ -216,71 +221,13 @@ export class LogServer {
   reviewRole(client: LogClient): void {
     this.#introduced.delete(client)
 
-    const slot = this.#memberOf(client)
+    const slot = this.#findMember(client)
     if (slot !== undefined && hasWrongRole(client, slot)) {
       this.#deny(client, 'wrong-role')
     }
   }
 
-  /**
-   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
-   * added for the caller's peer id.
-   */
-  async slotOf(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
-    const hash = await this.#options.suite.hash.sha256(accessKey)
-    const { slots, version } = this.log.roster
-    const own = slots.filter(
-      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
-    )
-
-    return (
-      own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ??
-      this.#denialOf(own.at(-1))
-    )
-  }
-
-  /** For requests that do not come over a socket. */
-  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
-    const slot = await this.#slotFor(accessKey, caller)
-    return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
-  }
-
-  /**
-   * A removed device still has its user's keys, and its thief may have an account of its own. So on
-   * a closed edge, a member's keys work only with a token of that member's user.
-   */
-  async #slotFor(
-    accessKey: Uint8Array,
-    caller: Caller,
-    checkedSlot?: number,
-  ): Promise<RosterSlot | Denial> {
-    const slot = await this.slotOf(accessKey, caller.peer?.())
-    if (typeof slot !== 'object' || slot.number === checkedSlot) {
-      return slot
-    }
-
-    return (await this.#standingOf(slot, caller)) === 'usable' ? slot : 'unknown'
-  }
-
-  async #standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
-    const isPassword = slot.number === 0 && slot.role !== 'admin'
-    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
-    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
-      return 'usable'
-    }
-
-    return (await caller.standingOf?.(slot.id)) ?? 'usable'
-  }
-
-  #denialOf(ended: RosterSlot | undefined): Denial {
-    if (ended === undefined) {
-      return 'unknown'
-    }
-
-    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
-  }
-
-  async #request(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
+  async #handleRequest(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
     const respond = (result: RequestResult, bytes?: Uint8Array) =>
       client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
 
@@ -326,58 +273,109 @@ export class LogServer {
     }
   }
 
-  #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
-    const { log } = this
-    if (this.#isAdmin(client)) {
-      this.#holdCheckpoint()
-      return log.blobPart(kind, seq, index)
-    }
+  // ---- access -----------------------------------------------------------------------------------
 
-    const isCurrent = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
-    return isCurrent && this.#memberOf(client) ? log.blobPart(kind, seq, index) : undefined
+  /**
+   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
+   * added for the caller's peer id.
+   */
+  async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
+    const hash = await this.#options.suite.hash.sha256(accessKey)
+    const { slots, version } = this.log.roster
+    const own = slots.filter(
+      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
+    )
+
+    const current = own.findLast((slot) => slot.until > version && !this.#hasExpired(slot))
+    return current ?? this.#explainDenial(own.at(-1))
   }
 
-  #holdCheckpoint(): void {
-    this.#adminReadsUntilMs = this.#options.nowMs() + REMOVAL_PAUSE_MS
+  /** For requests that do not come over a socket. */
+  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+    const slot = await this.#authenticate(accessKey, caller)
+    return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
   }
 
-  #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
-    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) {
-      return client.close('too-large')
+  /**
+   * A removed device still has its user's keys, and its thief may have an account of its own. So on
+   * a closed edge, a member's keys work only with a token of that member's user.
+   */
+  async #authenticate(
+    accessKey: Uint8Array,
+    caller: Caller,
+    checkedSlot?: number,
+  ): Promise<RosterSlot | Denial> {
+    const slot = await this.findSlot(accessKey, caller.peer?.())
+    if (typeof slot !== 'object' || slot.number === checkedSlot) {
+      return slot
     }
 
-    const { address, isPresent } = client.record
-    if (!isPresent) {
-      return
-    }
-
-    // A live edit requires write access, because the members who receive the edit may append it to
-    // the log.
-    if (kind === 'edit' && this.#mayWrite(client)) {
-      this.#broadcast(documentFrame(kind, address, payload), client)
-    }
-
-    if (kind === 'presence' && !(client.denied() & DENIED.presence)) {
-      const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
-      const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
-      this.#introduced.add(client)
-      this.#broadcast(documentFrame(kind, address, relayed), client)
-    }
+    const standing = await this.#standingOf(slot, caller)
+    return standing === 'usable' ? slot : 'unknown'
   }
 
-  /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
-  #beginPresence(client: LogClient): void {
-    const others = [...this.clients].filter(({ record }) => record.isPresent).length
-    client.record.isPresent = true
-    this.#introduced.clear()
+  async #standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
+    const isPassword = slot.number === 0 && slot.role !== 'admin'
+    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
+    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
+      return 'usable'
+    }
 
-    client.send(documentFrame('joined', others, encodeSender(client.sender())))
-    this.#broadcast(documentFrame('joined', others), client)
+    const standing = await caller.standingOf?.(slot.id)
+    return standing ?? 'usable'
   }
+
+  #explainDenial(ended: RosterSlot | undefined): Denial {
+    if (ended === undefined) {
+      return 'unknown'
+    }
+
+    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
+  }
+
+  #deny(client: LogClient, denial: Denial): void {
+    this.#endPresence(client)
+
+    client.record.slot = undefined
+    client.record.isCurrent = false
+    client.save()
+
+    const reason = Uint8Array.of(DENIALS.indexOf(denial))
+    client.send(documentFrame('denied', this.log.roster.version, reason))
+  }
+
+  #findMember({ record }: LogClient): RosterSlot | undefined {
+    const slot = record.slot === undefined ? undefined : this.log.roster.slots[record.slot]
+    return slot && this.#hasContentFor(slot) ? slot : undefined
+  }
+
+  /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
+  #hasContentFor({ invitation }: RosterSlot): boolean {
+    return invitation === undefined && !this.log.roster.isDeleted
+  }
+
+  #isAdmin(client: LogClient): boolean {
+    return this.#findMember(client)?.role === 'admin'
+  }
+
+  #mayWrite(client: LogClient): boolean {
+    const role = this.#findMember(client)?.role ?? 'read'
+    return role !== 'read' && !lacksRight(client, 'send')
+  }
+
+  #hasExpired(slot: RosterSlot | undefined): boolean {
+    if (slot?.invitation === undefined) {
+      return false
+    }
+
+    return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
+  }
+
+  // ---- reading ----------------------------------------------------------------------------------
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
-    const slot = await this.#slotFor(request.accessKey, client, record.slot)
+    const slot = await this.#authenticate(request.accessKey, client, record.slot)
 
     if (!this.clients.has(client)) {
       return
@@ -391,7 +389,7 @@ export class LogServer {
       return this.#deny(client, 'wrong-role')
     }
 
-    const page = this.#page(request, slot)
+    const page = this.#nextPage(request, slot)
     const isMember = this.#hasContentFor(slot)
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
@@ -427,7 +425,7 @@ export class LogServer {
    * Builds the next page, starting with the roster. The holder of an invitation can read only the
    * roster, and must join to see the content.
    */
-  #page(request: ReadRequest, slot: RosterSlot): LogPage {
+  #nextPage(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this
     const roster = log.rosterAfter(request.version)
     const hasMoreRoster = request.version + roster.length < log.roster.version
@@ -435,6 +433,7 @@ export class LogServer {
       return this.#pageWith({ roster, after: request.seq })
     }
 
+    // A client whose position is not in this log has to start again from the checkpoint.
     const base = log.checkpoint.seq
     const isRestart = request.base > base || !log.has(request)
     const after = isRestart ? base : request.seq
@@ -465,6 +464,90 @@ export class LogServer {
       ...fields,
     }
   }
+
+  #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
+    const { log } = this
+    if (this.#isAdmin(client)) {
+      this.#holdCheckpoint()
+      return log.blobPart(kind, seq, index)
+    }
+
+    const isCurrent = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
+    return isCurrent && this.#findMember(client) ? log.blobPart(kind, seq, index) : undefined
+  }
+
+  #holdCheckpoint(): void {
+    this.#adminReadsUntilMs = this.#options.nowMs() + REMOVAL_PAUSE_MS
+  }
+
+  /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
+  #announceChange(): void {
+    const frame = pageFrame(this.#pageWith({}))
+    for (const client of this.clients) {
+      if (!client.record.isCurrent) {
+        continue
+      }
+
+      client.record.isCurrent = false
+      client.save()
+      client.send(frame)
+    }
+  }
+
+  // ---- live frames ------------------------------------------------------------------------------
+
+  #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
+    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) {
+      return client.close('too-large')
+    }
+
+    const { address, isPresent } = client.record
+    if (!isPresent) {
+      return
+    }
+
+    // A live edit requires write access, because the members who receive the edit may append it to
+    // the log.
+    if (kind === 'edit' && this.#mayWrite(client)) {
+      this.#broadcast(documentFrame(kind, address, payload), client)
+    }
+
+    if (kind === 'presence' && !lacksRight(client, 'presence')) {
+      const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
+      const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
+      this.#introduced.add(client)
+      this.#broadcast(documentFrame(kind, address, relayed), client)
+    }
+  }
+
+  /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
+  #beginPresence(client: LogClient): void {
+    const others = [...this.clients].filter(({ record }) => record.isPresent).length
+    client.record.isPresent = true
+    this.#introduced.clear()
+
+    client.send(documentFrame('joined', others, encodeSender(client.sender())))
+    this.#broadcast(documentFrame('joined', others), client)
+  }
+
+  #endPresence({ record }: LogClient): void {
+    if (!record.isPresent) {
+      return
+    }
+
+    record.isPresent = false
+    this.#broadcast(documentFrame('left', record.address))
+  }
+
+  #broadcast(frame: Uint8Array, sender?: LogClient): void {
+    for (const client of this.clients) {
+      if (client.record.isPresent && client !== sender) {
+        client.send(frame)
+      }
+    }
+  }
+
+  // ---- edits and checkpoints --------------------------------------------------------------------
 
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
@@ -513,10 +596,13 @@ export class LogServer {
       return 'needs-blob'
     }
 
-    await client.pay?.(storageCost([entry], isLarge ? parts : []))
+    const blobParts = isLarge ? parts : []
+    await client.pay?.(storageCost([entry], blobParts))
 
+    // The page describes the log's head from before the append.
     const frame = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
-    log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [], nowMs())
+    const position = await signatures.advance(log.head, entry)
+    log.append(entry, position, blobParts, nowMs())
 
     for (const other of this.clients) {
       if (other.record.isCurrent) {
@@ -529,210 +615,37 @@ export class LogServer {
     return 'ok'
   }
 
-  async #appendRun(client: LogClient, payload: Uint8Array): Promise<RequestResult> {
-    const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
-    const run = await Promise.all(
-      decode(ENTRY_LIST, payload).map((bytes) => signatures.parse(bytes)),
-    )
-
-    return this.#changeRoster(client, run, signatures, 0)
-  }
-
-  /**
-   * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
-   * that has lost its data does not know who the members are.
-   */
-  async #changeRoster(
-    client: LogClient,
-    run: readonly LogEntry[],
-    signatures: EntrySignatures,
-    unreadSeq: number,
-  ): Promise<RequestResult> {
-    const { log } = this
-    const [entry, ...following] = run
-    if (entry === undefined) {
+  #upload(client: LogClient, index: number, part: Uint8Array): RequestResult {
+    if (!this.#mayWrite(client)) {
       return 'not-allowed'
     }
 
-    if (entry.version !== log.roster.version) {
-      return this.#addEnvelopes(client, entry, signatures)
-    }
+    const parts = index === 0 ? [] : (uploads.get(client) ?? [])
+    uploads.delete(client)
 
-    const { kind } = entry
-    const change = await signatures.verifyChange(entry, run)
-    if (change === undefined || !(await this.#mayBring(client, entry))) {
-      return 'not-allowed'
-    }
-
-    const { bytesMax, nowMs } = this.#options
-
-    // A removal lists the entries that stay valid, so its author must know the checkpoint and the
-    // whole log.
-    if (
-      kind === 'remove' &&
-      unreadSeq > 0 &&
-      (unreadSeq <= log.head.seq || !client.record.isCurrent)
-    ) {
-      this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
+    const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
+    if (!isNext || part.length > CHUNK_BYTES) {
       return 'stale'
     }
 
-    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
-    // cannot block its own removal by filling the log.
-    const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    const usedBytes = isOptional ? log.bytes : log.rosterBytes / 2
-    if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
-      return 'over-quota'
-    }
+    uploads.set(client, [...parts, part.slice()])
 
-    const isPrepaid = run.length === 1 && this.#isPrepaidRemoval(entry, change)
-    if (!isPrepaid) {
-      const cost = storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : prepaymentOf(run))
-      const isDemotion = run.length === 1 && change.added?.isDemoted === true
-      const mayUseReserve = isDemotion || run.every((each) => RESERVE_KINDS.includes(each.kind))
-      await client.pay?.(cost, { mayUseReserve })
-    }
-
-    // The device may have been removed while we were verifying and paying.
-    if ((await client.confirmAccess?.()) === false) {
-      return 'not-allowed'
-    }
-
-    if (kind === 'create') {
-      client.record.hasCreated = true
-      client.save()
-    }
-
-    this.#applyChange(client, entry, change, isPrepaid ? 0 : envelopeBytes(entry))
-
-    for (const next of following) {
-      const nextChange = await signatures.verifyChange(next, run)
-      if (nextChange === undefined) {
-        return 'not-allowed'
-      }
-
-      this.#applyChange(client, next, nextChange, envelopeBytes(next))
-    }
+    dropOldestUploads()
 
     return 'ok'
   }
 
-  /**
-   * Every removal follows the end of a slot, so there are no more of them than were paid for. Their
-   * envelopes replace older ones. But an admin could pad a removal, so it is free only if it is no
-   * larger than an honest one, which lists each departing member's edits once.
-   */
-  #isPrepaidRemoval(entry: LogEntry, { ended = [], rotation }: RosterChange): boolean {
-    if (rotation === undefined) {
+  async #isBlobOf(entry: LogEntry, parts: readonly Uint8Array[]): Promise<boolean> {
+    const { hash, length } = blobOf(entry)
+    const hasRightLength = (part: Uint8Array, index: number) =>
+      part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES)
+
+    const hasAllParts = parts.length === Math.ceil(length / CHUNK_BYTES)
+    if (length > BLOB_BYTES_MAX || !hasAllParts || !parts.every(hasRightLength)) {
       return false
     }
 
-    const { log } = this
-    const isDeparting = (signer: number) =>
-      !log.roster.isRotatedOut(signer) &&
-      !rotation.envelopes.has(log.roster.slots[signer] as RosterSlot)
-
-    const prepaidBytes = Math.max(1, ended.length) * REMOVAL_BYTES
-    let excessBytes = storedBytes([entry]) - envelopeBytes(entry) - prepaidBytes
-    let seq = log.checkpoint.seq
-    while (excessBytes > 0 && seq < log.head.seq) {
-      const page = log.entriesAfter(seq)
-      const departing = page.filter((bytes) => isDeparting(parseLogEntry(bytes).signer))
-      excessBytes -= departing.length * SIZES.hash
-      seq += page.length
-    }
-
-    return excessBytes <= 0
-  }
-
-  /** Applies the rules for a roster entry that depend on the socket or on the time. */
-  async #mayBring(client: LogClient, entry: LogEntry): Promise<boolean> {
-    const { roster } = this.log
-    const signer = roster.signerOf(entry)
-
-    if (needsSendRight(entry) && client.denied() & DENIED.send) {
-      return false
-    }
-
-    // Admins are exempt from the expiry check, because after a restore from backup they may have to
-    // upload a join whose invitation has since expired.
-    if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
-      return false
-    }
-
-    if (entry.kind === 'undelete' && this.isPastUndeleting) {
-      return false
-    }
-
-    if (entry.kind === 'delete' && (await this.#isCatalogue(client))) {
-      return false
-    }
-
-    // Members pass on each other's entries, and would do so for a removed device too.
-    const isVouchedFor = signer === undefined || client.record.hasCreated
-    return isVouchedFor || (await this.#standingOf(signer, client)) !== 'exposed'
-  }
-
-  /** A user finds deleted documents in the catalogue, so that must not be deleted itself. */
-  async #isCatalogue({ record }: LogClient): Promise<boolean> {
-    const creator = this.log.roster.slots[0]?.id ?? NO_BYTES
-    const id = await documentId(this.#options.suite.hash, creator, CATALOGUE_SALT)
-    return equalBytes(id, record.id)
-  }
-
-  async #addEnvelopes(
-    client: LogClient,
-    entry: LogEntry,
-    signatures: EntrySignatures,
-  ): Promise<RequestResult> {
-    if (!(await signatures.bringsEnvelopes(entry))) {
-      return 'stale'
-    }
-
-    await client.pay?.(storageCost([entry], []))
-    this.log.addEnvelopes(entry, this.#options.nowMs())
-    this.#announceChange()
-
-    return 'ok'
-  }
-
-  #applyChange(
-    client: LogClient,
-    entry: LogEntry,
-    change: RosterChange,
-    paidEnvelopeBytes: number,
-  ): void {
-    const { log } = this
-
-    // The payment for an envelope passes on to its replacement, even if the removal has left that
-    // out. The next free removal could otherwise bring envelopes that nobody has paid for.
-    const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
-    const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
-    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes
-    if (freedBytes > 0) {
-      client.release?.(freedBytes)
-    }
-
-    this.#pausedUntilMs = 0
-
-    for (const other of this.clients) {
-      const ended = change.ended?.find(({ number }) => number === other.record.slot)
-      if (ended === undefined || ended.invitation !== undefined) {
-        continue
-      }
-
-      // A member whose role changes keeps its sockets.
-      other.record.slot = log.roster.find(ended.id)?.number
-
-      if (other.record.slot === undefined) {
-        this.#deny(other, this.#denialOf(ended))
-      } else {
-        other.save()
-      }
-    }
-
-    this.#announceChange()
-    this.#options.used(client)
+    return equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
   }
 
   async #compact(
@@ -787,110 +700,198 @@ export class LogServer {
     return this.#mayWrite(client) && (this.#isAdmin(client) || !isAdminReading)
   }
 
-  #upload(client: LogClient, index: number, part: Uint8Array): RequestResult {
-    if (!this.#mayWrite(client)) {
+  // ---- the roster -------------------------------------------------------------------------------
+
+  async #appendRun(client: LogClient, payload: Uint8Array): Promise<RequestResult> {
+    const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
+    const encoded = decode(ENTRY_LIST, payload)
+    const run = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
+
+    return this.#changeRoster(client, run, signatures, 0)
+  }
+
+  /**
+   * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
+   * that has lost its data does not know who the members are.
+   */
+  async #changeRoster(
+    client: LogClient,
+    run: readonly LogEntry[],
+    signatures: EntrySignatures,
+    unreadSeq: number,
+  ): Promise<RequestResult> {
+    const { log } = this
+    const [entry, ...following] = run
+    if (entry === undefined) {
       return 'not-allowed'
     }
 
-    const parts = index === 0 ? [] : (uploads.get(client) ?? [])
-    uploads.delete(client)
+    if (entry.version !== log.roster.version) {
+      return this.#addEnvelopes(client, entry, signatures)
+    }
 
-    const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
-    if (!isNext || part.length > CHUNK_BYTES) {
+    const { kind } = entry
+    const change = await signatures.verifyChange(entry, run)
+    if (change === undefined || !(await this.#mayUploadEntry(client, entry))) {
+      return 'not-allowed'
+    }
+
+    const { bytesMax, nowMs } = this.#options
+
+    // A removal lists the entries that stay valid, so its author must know the checkpoint and the
+    // whole log.
+    const isBehind = unreadSeq > 0 && (unreadSeq <= log.head.seq || !client.record.isCurrent)
+    if (kind === 'remove' && isBehind) {
+      this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
 
-    uploads.set(client, [...parts, part.slice()])
+    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
+    // cannot block its own removal by filling the log.
+    const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
+    const usedBytes = isOptional ? log.bytes : log.rosterBytes / 2
+    if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
+      return 'over-quota'
+    }
 
-    let waiting = [...uploads.values()].flat().length
-    for (const [oldest, { length }] of uploads) {
-      if (waiting <= UPLOAD_PARTS_MAX) {
-        break
+    const isPrepaid = run.length === 1 && isPrepaidRemoval(log, entry, change)
+    if (!isPrepaid) {
+      await this.#payForRun(client, run, change)
+    }
+
+    // The device may have been removed while we were verifying and paying.
+    const hasAccess = await client.confirmAccess?.()
+    if (hasAccess === false) {
+      return 'not-allowed'
+    }
+
+    if (kind === 'create') {
+      client.record.hasCreated = true
+      client.save()
+    }
+
+    this.#applyChange(client, entry, change, isPrepaid ? 0 : envelopeBytes(entry))
+
+    for (const next of following) {
+      const nextChange = await signatures.verifyChange(next, run)
+      if (nextChange === undefined) {
+        return 'not-allowed'
       }
 
-      uploads.delete(oldest)
-      waiting -= length
+      this.#applyChange(client, next, nextChange, envelopeBytes(next))
     }
 
     return 'ok'
   }
 
-  async #isBlobOf(entry: LogEntry, parts: readonly Uint8Array[]): Promise<boolean> {
-    const { hash, length } = blobOf(entry)
-    const isWhole =
-      length <= BLOB_BYTES_MAX &&
-      parts.length === Math.ceil(length / CHUNK_BYTES) &&
-      parts.every(
-        (part, index) => part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES),
-      )
+  /** Charges for a run of roster entries. Those that shut a thief out may use the reserve. */
+  #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange) {
+    const extra = run[0]?.kind === 'create' ? NEW_DOCUMENT_COST : prepaymentFor(run)
+    const isDemotion = run.length === 1 && change.added?.isDemoted === true
+    const mayUseReserve = isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 
-    return isWhole && equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
+    return client.pay?.(storageCost(run, [], extra), { mayUseReserve })
   }
 
-  /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
-  #announceChange(): void {
-    const frame = pageFrame(this.#pageWith({}))
-    for (const client of this.clients) {
-      if (!client.record.isCurrent) {
-        continue
-      }
+  /** Applies the rules for a roster entry that depend on the socket or on the time. */
+  async #mayUploadEntry(client: LogClient, entry: LogEntry): Promise<boolean> {
+    const { roster } = this.log
+    const signer = roster.signerOf(entry)
 
-      client.record.isCurrent = false
-      client.save()
-      client.send(frame)
-    }
-  }
-
-  #deny(client: LogClient, denial: Denial): void {
-    this.#endPresence(client)
-    Object.assign(client.record, { slot: undefined, isCurrent: false })
-    client.save()
-    client.send(
-      documentFrame('denied', this.log.roster.version, Uint8Array.of(DENIALS.indexOf(denial))),
-    )
-  }
-
-  #endPresence({ record }: LogClient): void {
-    if (!record.isPresent) {
-      return
-    }
-
-    record.isPresent = false
-    this.#broadcast(documentFrame('left', record.address))
-  }
-
-  #broadcast(frame: Uint8Array, sender?: LogClient): void {
-    for (const client of this.clients) {
-      if (client.record.isPresent && client !== sender) {
-        client.send(frame)
-      }
-    }
-  }
-
-  #memberOf({ record }: LogClient): RosterSlot | undefined {
-    const slot = this.log.roster.slots[record.slot ?? -1]
-    return slot && this.#hasContentFor(slot) ? slot : undefined
-  }
-
-  #hasContentFor({ invitation }: RosterSlot): boolean {
-    return invitation === undefined && !this.log.roster.isDeleted
-  }
-
-  #isAdmin(client: LogClient): boolean {
-    return this.#memberOf(client)?.role === 'admin'
-  }
-
-  #mayWrite(client: LogClient): boolean {
-    return (this.#memberOf(client)?.role ?? 'read') !== 'read' && !(client.denied() & DENIED.send)
-  }
-
-  #hasExpired(slot: RosterSlot | undefined): boolean {
-    if (slot?.invitation === undefined) {
+    if (needsSendRight(entry) && lacksRight(client, 'send')) {
       return false
     }
 
-    return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
+    // Admins are exempt from the expiry check, because after a restore from backup they may have to
+    // upload a join whose invitation has since expired.
+    if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
+      return false
+    }
+
+    if (entry.kind === 'undelete' && this.isPastUndeleting) {
+      return false
+    }
+
+    if (entry.kind === 'delete' && (await this.#isCatalogue(client))) {
+      return false
+    }
+
+    // Members pass on each other's entries, and would do so for a removed device too.
+    if (signer === undefined || client.record.hasCreated) {
+      return true
+    }
+
+    const standing = await this.#standingOf(signer, client)
+    return standing !== 'exposed'
   }
+
+  /** A user finds deleted documents in the catalogue, so that must not be deleted itself. */
+  async #isCatalogue({ record }: LogClient): Promise<boolean> {
+    const creator = this.log.roster.slots[0]?.id ?? NO_BYTES
+    const id = await documentId(this.#options.suite.hash, creator, CATALOGUE_SALT)
+    return equalBytes(id, record.id)
+  }
+
+  async #addEnvelopes(
+    client: LogClient,
+    entry: LogEntry,
+    signatures: EntrySignatures,
+  ): Promise<RequestResult> {
+    if (!(await signatures.bringsEnvelopes(entry))) {
+      return 'stale'
+    }
+
+    await client.pay?.(storageCost([entry], []))
+    this.log.addEnvelopes(entry, this.#options.nowMs())
+    this.#announceChange()
+
+    return 'ok'
+  }
+
+  #applyChange(
+    client: LogClient,
+    entry: LogEntry,
+    change: RosterChange,
+    paidEnvelopeBytes: number,
+  ): void {
+    const { log } = this
+
+    // The payment for an envelope passes on to its replacement, even if the removal has left that
+    // out. The next free removal could otherwise bring envelopes that nobody has paid for.
+    const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
+    const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
+    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes
+    if (freedBytes > 0) {
+      client.release?.(freedBytes)
+    }
+
+    this.#pausedUntilMs = 0
+    this.#reassignSockets(change.ended ?? [])
+    this.#announceChange()
+    this.#options.used(client)
+  }
+
+  /** Denies the sockets of removed members. A member whose role has changed keeps its sockets. */
+  #reassignSockets(endedSlots: readonly RosterSlot[]): void {
+    for (const client of this.clients) {
+      const ended = endedSlots.find(({ number }) => number === client.record.slot)
+      if (ended === undefined || ended.invitation !== undefined) {
+        continue
+      }
+
+      client.record.slot = this.log.roster.find(ended.id)?.number
+
+      if (client.record.slot === undefined) {
+        this.#deny(client, this.#explainDenial(ended))
+      } else {
+        client.save()
+      }
+    }
+  }
+}
+
+function lacksRight(client: LogClient, right: 'send' | 'presence'): boolean {
+  return (client.denied() & DENIED[right]) !== 0
 }
 
 /**
@@ -898,34 +899,11 @@ export class LogServer {
  * how it learns that it must ask for another.
  */
 function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
-  const maySend = (client.denied() & DENIED.send) === 0
+  const maySend = !lacksRight(client, 'send')
   return isGroup === true && maySend !== (role === 'write')
 }
 
-/**
- * Each entry and each part of a blob takes one row. Each row costs two writes: one to insert it,
- * and one to delete it or its envelopes later.
- */
-function storageCost(
-  entries: readonly LogEntry[],
-  parts: readonly Uint8Array[],
-  extra: Amount = NOTHING,
-): Amount {
-  return {
-    rows: 2 * (entries.length + parts.length) + extra.rows,
-    bytes: storedBytes(entries) + extra.bytes,
-  }
-}
-
-function prepaymentOf(run: readonly LogEntry[]): Amount {
-  const slots = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
-  return { rows: 2 * slots, bytes: slots * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
-}
-
-function envelopeBytes({ envelopes }: LogEntry): number {
-  return envelopes.length * KEY_ENVELOPE_BYTES
-}
-
+/** Turns a quota error into a result for the client, and throws any other error again. */
 function asQuotaResult(error: unknown): RequestResult {
   if (quotaProblemOf(error) === undefined) {
     throw error

@@ -59,7 +59,7 @@ interface Checkpoint extends Head {
 }
 
 /** A checkpoint, and the entries after it up to `lastSeq`. */
-interface Log {
+interface LogVersion {
   readonly checkpoint: Checkpoint
   readonly lastSeq: number
 }
@@ -69,12 +69,13 @@ export type BlobKind = 'largeEdit' | 'checkpoint'
 
 const NO_CHECKPOINT: Checkpoint = { ...LOG_START, total: 0, entry: NO_BYTES, length: 0, atMs: 0 }
 
-const storedForm = (entry: LogEntry, atMs: number): StoredEntry => ({
-  bytes: encodeLogEntry(entry).slice(),
-  hash: entry.hash,
-  atMs,
-})
-const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({ ...parseLogEntry(bytes), hash })
+function toRow(entry: LogEntry, atMs: number): StoredEntry {
+  return { bytes: encodeLogEntry(entry).slice(), hash: entry.hash, atMs }
+}
+
+function fromRow({ bytes, hash }: StoredEntry): LogEntry {
+  return { ...parseLogEntry(bytes), hash }
+}
 
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
 const partKey = (kind: BlobKind, seq: number, index: number) => `${kind}/${seq}/${index}`
@@ -93,7 +94,7 @@ export class LogStore {
   checkpoint: Checkpoint
   rosterBytes: number
   readonly #rows: Rows
-  #backups: Backups<Log>
+  #backups: Backups<LogVersion>
 
   constructor(rows: Rows) {
     this.#rows = rows
@@ -110,7 +111,7 @@ export class LogStore {
     }
 
     for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
-      const entry = entryFrom(row)
+      const entry = fromRow(row)
       this.roster.apply(entry, this.roster.check(entry) ?? {})
     }
 
@@ -182,7 +183,7 @@ export class LogStore {
     nowMs: number,
   ): void {
     const total = this.head.total + storedBytes([entry])
-    const row = { ...position, total, ...storedForm(entry, nowMs) }
+    const row = { ...position, total, ...toRow(entry, nowMs) }
     this.#putBlob('largeEdit', position.seq, parts)
     this.#rows.put(entryKey(position.seq), row)
     this.head = row
@@ -203,18 +204,23 @@ export class LogStore {
    */
   entriesAfter(seq: number, lastSeq = this.head.seq): Uint8Array[] {
     const entries: LogEntry[] = []
-    const uncovered = new Map<string, number>()
+    /** The index of each entry that still has its signature, keyed by its signer and its hash. */
+    const signedIndexes = new Map<string, number>()
+    let bytes = 0
 
-    for (let bytes = 0; seq + entries.length < lastSeq && bytes < CHUNK_BYTES; ) {
-      const entry = entryFrom(this.#entryRow(seq + entries.length + 1))
-      const index = uncovered.get(`${entry.signer} ${entry.previous}`)
-      const covered = entries[index ?? -1]
-      if (index !== undefined && covered !== undefined) {
-        entries[index] = { ...covered, signature: NO_BYTES }
+    while (seq + entries.length < lastSeq && bytes < CHUNK_BYTES) {
+      const entry = fromRow(this.#entryRow(seq + entries.length + 1))
+      bytes += entry.content.length + entry.signature.length
+
+      const previousIndex = signedIndexes.get(`${entry.signer} ${entry.previous}`)
+      if (previousIndex !== undefined) {
+        const previous = entries[previousIndex] as LogEntry
+        entries[previousIndex] = { ...previous, signature: NO_BYTES }
+        bytes -= previous.signature.length
       }
 
-      bytes += entry.content.length + entry.signature.length - (covered?.signature.length ?? 0)
-      uncovered.set(`${entry.signer} ${entry.hash}`, entries.push(entry) - 1)
+      signedIndexes.set(`${entry.signer} ${entry.hash}`, entries.length)
+      entries.push(entry)
     }
 
     return entries.map(encodeLogEntry)
@@ -292,23 +298,23 @@ export class LogStore {
     return this.#deleteUnused(logsBefore)
   }
 
-  get #currentLog(): Log {
+  get #currentLog(): LogVersion {
     return { checkpoint: this.checkpoint, lastSeq: this.head.seq }
   }
 
   /** Oldest first. Logs share entries if a checkpoint ended before the last entry. */
-  get #logs(): Log[] {
+  get #logs(): LogVersion[] {
     return [...this.#backups.logs, this.#currentLog]
   }
 
   /** Deletes the rows of these logs that no remaining log needs, and returns their size. */
-  #deleteUnused(logsBefore: readonly Log[]): number {
+  #deleteUnused(logsBefore: readonly LogVersion[]): number {
     const remaining = this.#logs
     const dropped = logsBefore.filter((log) =>
       remaining.every(({ checkpoint }) => checkpoint.seq !== log.checkpoint.seq),
     )
-    let freedBytes = 0
 
+    let freedBytes = 0
     for (const { checkpoint } of dropped) {
       freedBytes += checkpoint.entry.length + checkpoint.length
       this.#deleteBlob('checkpoint', checkpoint.seq)
@@ -317,7 +323,7 @@ export class LogStore {
     const needed = new Set(remaining.flatMap(entrySeqs))
     for (const seq of new Set(logsBefore.flatMap(entrySeqs))) {
       if (!needed.has(seq)) {
-        freedBytes += storedBytes([entryFrom(this.#entryRow(seq))])
+        freedBytes += storedBytes([fromRow(this.#entryRow(seq))])
         this.#rows.delete(entryKey(seq))
         this.#deleteBlob('largeEdit', seq)
       }
@@ -337,13 +343,13 @@ export class LogStore {
   #saveRoster(entries: readonly LogEntry[], nowMs: number): void {
     for (const entry of entries) {
       const atMs = this.#rosterRow(entry.version)?.atMs ?? nowMs
-      this.#rows.put(`roster/${entry.version}`, storedForm(entry, atMs))
+      this.#rows.put(`roster/${entry.version}`, toRow(entry, atMs))
     }
 
     this.rosterBytes = storedBytes(this.roster.entries)
   }
 
-  #saveBackups(backups: Backups<Log>): void {
+  #saveBackups(backups: Backups<LogVersion>): void {
     if (backups !== this.#backups) {
       this.#backups = backups
       this.#rows.put('backups', backups)
@@ -364,6 +370,6 @@ export class LogStore {
   }
 }
 
-function entrySeqs({ checkpoint, lastSeq }: Log): number[] {
+function entrySeqs({ checkpoint, lastSeq }: LogVersion): number[] {
   return Array.from({ length: lastSeq - checkpoint.seq }, (_, index) => checkpoint.seq + index + 1)
 }

@@ -73,13 +73,8 @@ import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
-import {
-  BAD_REQUEST,
-  BUSY,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { SocketObject } from '../core/socket-object.ts'
+import { BAD_REQUEST, BUSY, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 import { DeviceRegistry } from './device-registry.ts'
 import { MailboxExpiry, type MailboxNamespace } from './lifecycle.ts'

@@ -1,5 +1,5 @@
 // The types of load-member.js.
 
-import type { Member, MemberHost } from '../../protocol/server/member.ts'
+import type { HostedMember, MemberHost } from '../../protocol/server/member.ts'
 
-export declare function loadMember(host: MemberHost): Promise<Member>
+export declare function loadMember(host: MemberHost): Promise<HostedMember>

@@ -11,6 +11,7 @@ const PART_BYTES = MIB
 const ENTRY_PREFIX = 'entry/'
 const partKey = (key: string, index: number) => `part/${index}/${key}`
 
+/** The row under a value's own key. Any further parts have rows of their own. */
 interface Head {
   readonly first: Uint8Array
   readonly partCount: number
@@ -30,9 +31,8 @@ export class ObjectStore implements MemberStore {
 
     const { kv } = this.#storage
     const range = { start: ENTRY_PREFIX + from, end: ENTRY_PREFIX + to }
-    const heads = [
-      ...kv.list<Head>(Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range),
-    ]
+    const options = Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range
+    const heads = [...kv.list<Head>(options)]
 
     return heads.map(([storedKey, { first, partCount }]) => {
       const key = storedKey.slice(ENTRY_PREFIX.length)

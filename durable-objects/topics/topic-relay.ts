@@ -48,13 +48,8 @@ import { LeasedSockets } from '../core/leased-sockets.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
-import {
-  type AcceptResult,
-  BUSY,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { type AcceptResult, SocketObject } from '../core/socket-object.ts'
+import { BUSY, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 
 /**

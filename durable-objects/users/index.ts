@@ -27,6 +27,7 @@ import { markStored } from '../core/storage-events.ts'
 import { changeLogins, readLogins } from './logins.ts'
 import { type HolderBindings, SocketIndex } from './socket-index.ts'
 
+const SERVER_SECRET = 'server/secret'
 const SERVER_ROOMS = 'server/rooms/'
 
 class DirectoryShard implements DirectoryService {
@@ -55,15 +56,21 @@ class DirectoryShard implements DirectoryService {
   }
 
   addGuest(id: PeerId) {
-    put(this.#storage, `guest/${id}`, true)
+    this.#put(`guest/${id}`, true)
   }
 
   claim(id: PeerId, userId: string, keys?: string) {
-    if (keys !== undefined && this.claimant(id) === undefined) {
-      put(this.#storage, `keys/${id}`, keys)
+    const claimant = this.claimant(id)
+    if (claimant !== undefined) {
+      return claimant
     }
 
-    return this.claimant(id) ?? put(this.#storage, `peer/${id}`, userId)
+    if (keys !== undefined) {
+      this.#put(`keys/${id}`, keys)
+    }
+
+    this.#put(`peer/${id}`, userId)
+    return userId
   }
 
   enrol(applicant: Applicant, request: EnrolRequest) {
@@ -83,7 +90,8 @@ class DirectoryShard implements DirectoryService {
       changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
     }
 
-    return put(this.#storage, userKey(userId), after)
+    this.#put(userKey(userId), after)
+    return after
   }
 
   logins(userId: string) {
@@ -92,9 +100,11 @@ class DirectoryShard implements DirectoryService {
 
   visit(userId: string, visit: Visit): VisitOutcome {
     const outcome = changeLogins(this.#storage, userId, (logins) => admitVisit(logins, visit))
-    return typeof outcome === 'string'
-      ? { kind: 'refused', reason: outcome }
-      : describeVisit(outcome, visit, this.entry(userId)?.id)
+    if (typeof outcome === 'string') {
+      return { kind: 'refused', reason: outcome }
+    }
+
+    return describeVisit(outcome, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, loggedInAtMs: number) {
@@ -112,17 +122,26 @@ class DirectoryShard implements DirectoryService {
 
   takeVoucher(accounts: string[], quota: number) {
     const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
-    return issued !== undefined && put(this.#storage, 'vouchers', issued).length > 0
+    if (issued === undefined) {
+      return false
+    }
+
+    this.#put('vouchers', issued)
+    return true
   }
 
   keepServerSecret(secret: string) {
-    return (
-      this.#storage.kv.get<string>('server/secret') ?? put(this.#storage, 'server/secret', secret)
-    )
+    const stored = this.#storage.kv.get<string>(SERVER_SECRET)
+    if (stored !== undefined) {
+      return stored
+    }
+
+    this.#put(SERVER_SECRET, secret)
+    return secret
   }
 
   addServerRoom(room: string) {
-    put(this.#storage, SERVER_ROOMS + room, room)
+    this.#put(SERVER_ROOMS + room, room)
   }
 
   serverRooms() {
@@ -142,13 +161,19 @@ class DirectoryShard implements DirectoryService {
     const tokensFromMs = Math.max(before.tokensFromMs, beforeMs)
     const { entry } = before
 
+    // A user who has not enrolled has no entry, so the time gets a row of its own.
     if (entry === undefined) {
       if (tokensFromMs > before.tokensFromMs) {
-        put(this.#storage, revokedKey(userId), tokensFromMs)
+        this.#put(revokedKey(userId), tokensFromMs)
       }
-    } else if (tokensFromMs > entry.tokensFromMs || (options.isKeyExposed && !entry.isKeyExposed)) {
+
+      return
+    }
+
+    const isNewlyExposed = options.isKeyExposed && !entry.isKeyExposed
+    if (tokensFromMs > entry.tokensFromMs || isNewlyExposed) {
       const isKeyExposed = entry.isKeyExposed || options.isKeyExposed
-      put(this.#storage, userKey(userId), { ...entry, tokensFromMs, isKeyExposed })
+      this.#put(userKey(userId), { ...entry, tokensFromMs, isKeyExposed })
     }
   }
 
@@ -176,17 +201,16 @@ class DirectoryShard implements DirectoryService {
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
   }
+
+  #put(key: string, value: unknown): void {
+    this.#storage.kv.put(key, value)
+    markStored(this.#storage)
+  }
 }
 
 /** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
 const userKey = (userId: string) => `user/${JSON.stringify(userId)}`
 const revokedKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
-
-function put<Value>(storage: DurableObjectStorage, key: string, value: Value): Value {
-  storage.kv.put(key, value)
-  markStored(storage)
-  return value
-}
 
 export const users: ObjectFeature = {
   name: 'users',

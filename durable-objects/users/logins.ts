@@ -4,10 +4,10 @@
 import { type Logins, NO_LOGINS } from '../../protocol/users/logins.ts'
 import { markStored } from '../core/storage-events.ts'
 
-const keyOf = (userId: string) => `logins/${JSON.stringify(userId)}`
+const loginsKey = (userId: string) => `logins/${JSON.stringify(userId)}`
 
 export function readLogins(storage: DurableObjectStorage, userId: string): Logins {
-  return storage.kv.get<Logins>(keyOf(userId)) ?? NO_LOGINS
+  return storage.kv.get<Logins>(loginsKey(userId)) ?? NO_LOGINS
 }
 
 /** Applies a rule to the user's logins, and returns its outcome. A refusal changes nothing. */
@@ -20,7 +20,7 @@ export function changeLogins<Outcome extends Logins | string>(
   const outcome = rule(before)
 
   if (typeof outcome !== 'string' && outcome !== before) {
-    storage.kv.put(keyOf(userId), outcome)
+    storage.kv.put(loginsKey(userId), outcome)
     markStored(storage)
   }
 

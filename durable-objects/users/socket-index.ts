@@ -30,8 +30,11 @@ interface Survey {
   readonly added: ObjectAddress[]
 }
 
-const isAmong = (objects: readonly ObjectAddress[], { binding, name }: ObjectAddress) =>
-  objects.some((each) => each.name === name && each.binding === binding)
+const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
+
+function isAmong(objects: readonly ObjectAddress[], { binding, name }: ObjectAddress): boolean {
+  return objects.some((object) => object.name === name && object.binding === binding)
+}
 
 export class SocketIndex {
   readonly #kv: SyncKvStorage
@@ -51,7 +54,7 @@ export class SocketIndex {
       }
     }
 
-    const objects = this.#objectsOf(userId)
+    const objects = this.#readList(userId)
     if (isAmong(objects, object)) {
       return true
     }
@@ -60,13 +63,13 @@ export class SocketIndex {
       return false
     }
 
-    this.#kv.put(keyOf(userId), [...objects, object])
+    this.#kv.put(socketsKey(userId), [...objects, object])
     return true
   }
 
   /** The sample is random, so that long-lived sockets cannot hide the unused entries. */
   async makeRoom(userId: string): Promise<void> {
-    const objects = this.#objectsOf(userId)
+    const objects = this.#readList(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE)
 
@@ -76,7 +79,7 @@ export class SocketIndex {
   /** Resolves to the number of objects that could not be told. */
   recheck(user: RevokedUser): Promise<number> {
     const { userId } = user
-    return this.#survey(userId, this.#objectsOf(userId), (holder) => holder.recheckSockets(user))
+    return this.#survey(userId, this.#readList(userId), (holder) => holder.recheckSockets(user))
   }
 
   /** Calls the objects, drops those without a socket, and resolves to the number of failures. */
@@ -85,7 +88,7 @@ export class SocketIndex {
     objects: readonly ObjectAddress[],
     hasSockets: (holder: Holder) => Promise<boolean>,
   ): Promise<number> {
-    const ask = async ({ binding, name }: ObjectAddress) => {
+    const callObject = async ({ binding, name }: ObjectAddress) => {
       // The feature of this object may have been switched off since.
       const namespace = this.#env[binding]
       return namespace !== undefined && retryOnce(() => hasSockets(namespace.getByName(name)))
@@ -94,9 +97,10 @@ export class SocketIndex {
     const survey: Survey = { userId, added: [] }
     this.#surveys.add(survey)
 
+    // An answer is undefined if the call failed or timed out.
     const answers = await Promise.all(
       objects.map((object) =>
-        withDeadline(ask(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
+        withDeadline(callObject(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
       ),
     )
 
@@ -106,16 +110,14 @@ export class SocketIndex {
       (object, index) => answers[index] === false && !isAmong(survey.added, object),
     )
     if (unused.length > 0) {
-      const remaining = this.#objectsOf(userId).filter((object) => !isAmong(unused, object))
-      this.#kv.put(keyOf(userId), remaining)
+      const remaining = this.#readList(userId).filter((object) => !isAmong(unused, object))
+      this.#kv.put(socketsKey(userId), remaining)
     }
 
     return answers.filter((answer) => answer === undefined).length
   }
 
-  #objectsOf(userId: string): ObjectAddress[] {
-    return this.#kv.get(keyOf(userId)) ?? []
+  #readList(userId: string): ObjectAddress[] {
+    return this.#kv.get(socketsKey(userId)) ?? []
   }
 }
-
-const keyOf = (userId: string) => `sockets/${JSON.stringify(userId)}`

@@ -49,7 +49,8 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
     return { generation, role, caused: undefined, paidUntilMs, isRecovering }
   }
 
-  return role === 'write' && before.role === 'read' ? { ...before, role } : before
+  const isPromotion = role === 'write' && before.role === 'read'
+  return isPromotion ? { ...before, role } : before
 }
 
 /** Returns how long the user must wait for a key, or 0. */
@@ -60,7 +61,7 @@ export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): numbe
 }
 
 /** True if a key of this generation follows a rotation that the user has caused. */
-export function owesRotation(holder: KeyHolder | undefined, generation: string | undefined) {
+export function mustPayForRotation(holder: KeyHolder | undefined, generation: string | undefined) {
   return holder?.caused !== undefined && holder.generation !== generation
 }
 
@@ -78,6 +79,7 @@ export interface ChangeOutcome {
   readonly rotateAtMs?: number
 }
 
+/** Decides what a change of the user's access means for a room whose key is of `generation`. */
 export function afterChange(
   before: KeyHolder,
   change: AccessChange,
@@ -96,9 +98,11 @@ export function afterChange(
 
   // An honest client has no key to misuse in these two cases, but we have only its word for that.
   if (change === 'signed-out' || change === 'also-reads') {
-    return holder.caused === undefined
-      ? { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
-      : { holder }
+    if (holder.caused !== undefined) {
+      return { holder }
+    }
+
+    return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
   }
 
   const isRevocation = change === 'device-removed' || change === 'logins-ended'
@@ -106,6 +110,7 @@ export function afterChange(
     return isRevocation ? { holder, rotateAtMs: nowMs } : { holder }
   }
 
+  // The rotation takes one token from the user's bucket. Only a revocation need not wait for it.
   const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
   const affordableAtMs = paidUntilMs - NARROWINGS_BURST * ROTATION_INTERVAL_MS
   return {

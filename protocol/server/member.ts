@@ -10,7 +10,7 @@ export interface MemberHost {
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
-  /** Sets the time of the next call of `Member.resume`, or cancels that call. */
+  /** Sets the time of the next call of `HostedMember.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }
 
@@ -38,7 +38,14 @@ export interface StoredEntry {
   readonly bytes: Uint8Array
 }
 
-export interface Member {
+/** Returns the value that is stored under one key. */
+export function readValue(store: MemberStore, key: string): Uint8Array | undefined {
+  const [first] = store.read(key, `${key} `, 1)
+  return first?.key === key ? first.bytes : undefined
+}
+
+/** What the client provides. */
+export interface HostedMember {
   /** Does an encoded job, and resolves to its encoded outcome. */
   run(job: Uint8Array): Promise<Uint8Array>
   /** Continues whatever earlier jobs have left unfinished. */

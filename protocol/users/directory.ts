@@ -42,12 +42,11 @@ export const NOTE_BYTES_MAX = 4 * KIB
  * never enrolled.
  */
 export const PREVIOUS_IDS_MAX = 32
+
 /** The cost of writing an entry and its reverse entry, and of listing both objects for backups. */
-export const entryCost = (bytes: number) => ({
-  rows: 6,
-  bytes: KIB + bytes,
-  retentionDays: RETENTION_DAYS_MAX,
-})
+export function entryCost(bytes: number) {
+  return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
+}
 
 /** What every user of the network may know about a user. */
 export interface UserRecord {
@@ -111,14 +110,11 @@ export const KEYS_LENGTH = Math.ceil(
  * A replacement cannot be undone. So unless the application says otherwise, only a token without
  * any restriction can make one.
  */
-export function mayReplaceIdentity({
-  mayReplaceIdentity,
-  rooms,
-  documents,
-  readOnly,
-  rights,
-}: Access): boolean {
-  return mayReplaceIdentity ?? !(rooms || documents || rights || readOnly?.length)
+export function mayReplaceIdentity(access: Access): boolean {
+  const { rooms, documents, readOnly, rights } = access
+  const isRestricted = Boolean(rooms || documents || rights || readOnly?.length)
+
+  return access.mayReplaceIdentity ?? !isRestricted
 }
 
 /**
@@ -126,10 +122,12 @@ export function mayReplaceIdentity({
  * room needs only the first kind, for the members of an agreement. A guest without mail needs
  * neither.
  */
-export function lookupsOf({ userId, rights = ['join', 'mail'], rooms, documents }: Access) {
+export function allowedLookups({ userId, rights = ['join', 'mail'], rooms, documents }: Access) {
   const isMember = userId !== undefined && rights.includes('join')
   const byPeer = rights.includes('mail') || (isMember && documents?.length !== 0)
-  return { byPeer, byUser: byPeer || (isMember && rooms?.length !== 0) }
+  const byUser = byPeer || (isMember && rooms?.length !== 0)
+
+  return { byPeer, byUser }
 }
 
 export interface EnrolRequest {
@@ -233,7 +231,7 @@ export function enrol(
   // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
   const retiredAtMs = Object.fromEntries(
-    previousIds.map((each) => [each, entry.retiredAtMs?.[each] ?? nowMs]),
+    previousIds.map((previousId) => [previousId, entry.retiredAtMs?.[previousId] ?? nowMs]),
   )
   const times = { tokensFromMs: issuedAtMs, replacedAtMs: nowMs, retiredAtMs }
 
@@ -246,8 +244,8 @@ const SHARDS = 64
 /** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
 export function shardName(network: string, key: string): string {
   let hash = 0x811c9dc5
-  for (let at = 0; at < key.length; at++) {
-    hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)
+  for (let index = 0; index < key.length; index++) {
+    hash = Math.imul(hash ^ key.charCodeAt(index), 0x01000193)
   }
 
   return `${network}/${(hash >>> 16) % SHARDS}`
@@ -259,12 +257,18 @@ export function shardName(network: string, key: string): string {
  * would need twice the digits, because an attacker in the middle chooses two keys.
  */
 export function safetyNumber(one: string, other: string): string {
-  const digitsOf = (id: string) =>
-    `${parsePeerId(id).reduce((rest, byte) => (rest * 256n + BigInt(byte)) % 10n ** 20n, 0n)}`.padStart(
-      20,
-      '0',
-    )
+  const digits = [toSafetyDigits(one), toSafetyDigits(other)].sort().join('')
 
-  const digits = [digitsOf(one), digitsOf(other)].sort().join('')
+  // Put a space after every group of five digits, except the last.
   return digits.replace(/\d{5}(?!$)/g, '$& ')
+}
+
+/** Returns the last 20 decimal digits of a peer id, read as one big-endian number. */
+function toSafetyDigits(id: string): string {
+  let remainder = 0n
+  for (const byte of parsePeerId(id)) {
+    remainder = (remainder * 256n + BigInt(byte)) % 10n ** 20n
+  }
+
+  return remainder.toString().padStart(20, '0')
 }

@@ -74,7 +74,7 @@ export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
 
 export function endAllLogins(logins: Logins, untilMs: number): Logins {
   const endedUntilMs = Math.max(logins.endedUntilMs, untilMs)
-  const endedMs = logins.endedMs.filter((each) => each > endedUntilMs)
+  const endedMs = logins.endedMs.filter((loggedInAtMs) => loggedInAtMs > endedUntilMs)
   return { ...logins, endedUntilMs, endedMs, sparedMs: undefined }
 }
 
@@ -148,7 +148,8 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
 
   if (loggedInAtMs === undefined) {
     // This could be any login, including one that has ended.
-    if (wantsReplacement || logins.endedUntilMs > 0 || logins.endedMs.length > 0) {
+    const hasAnyEnded = logins.endedUntilMs > 0 || logins.endedMs.length > 0
+    if (wantsReplacement || hasAnyEnded) {
       return 'untracked'
     }
 
@@ -164,9 +165,11 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
     return tracked
   }
 
-  return isRecent(loggedInAtMs, nowMs)
-    ? beginReplacement(tracked, loggedInAtMs, nowMs)
-    : 'not-recent'
+  if (!isRecent(loggedInAtMs, nowMs)) {
+    return 'not-recent'
+  }
+
+  return beginReplacement(tracked, loggedInAtMs, nowMs)
 }
 
 /** What the edge tells the login handler about a visit. */

@@ -38,7 +38,7 @@ export interface PinOutcome {
 }
 
 /** Returns the last key that the directory has reported, whether or not it has been approved. */
-export function newestOf(pin: Pin): UserRecord {
+export function newestRecord(pin: Pin): UserRecord {
   return pin.change ?? pin
 }
 
@@ -72,7 +72,11 @@ export class PinTable {
     }
 
     const userId = this.#owners.get(id)
-    return userId === undefined || userId === this.#own?.userId ? undefined : this.get(userId)
+    if (userId === undefined || userId === this.#own?.userId) {
+      return undefined
+    }
+
+    return this.get(userId)
   }
 
   /** Returns the user for whom this key speaks. */
@@ -90,7 +94,8 @@ export class PinTable {
   formerUserOf(id: PeerId): string | undefined {
     const pin = this.withKey(id)
     if (pin !== undefined) {
-      return pin.id === id && pin.change?.previousIds.includes(id) ? pin.userId : undefined
+      const isReportedReplaced = pin.id === id && pin.change?.previousIds.includes(id)
+      return isReportedReplaced ? pin.userId : undefined
     }
 
     return [...this.#unverified.keys()].find((userId) => {
@@ -145,7 +150,7 @@ export class PinTable {
     }
 
     // An edge that has missed a replacement must not lead us back to a key that may be stolen.
-    const newest = newestOf(pin)
+    const newest = newestRecord(pin)
     if (newest.id === id || [...pin.previousIds, ...newest.previousIds].includes(id)) {
       return undefined
     }
@@ -159,8 +164,13 @@ export class PinTable {
    */
   approve(userId: string, id: string, { isVerified }: Pick<Pin, 'isVerified'>): Pin | undefined {
     const pin = this.#pins.get(userId)
-    const record = isVerified && pin?.id === id ? pin : pin && newestOf(pin)
-    if (record?.id !== id) {
+    if (pin === undefined) {
+      return undefined
+    }
+
+    const dismissesChange = isVerified && pin.id === id
+    const record = dismissesChange ? pin : newestRecord(pin)
+    if (record.id !== id) {
       return undefined
     }
 
@@ -174,26 +184,34 @@ export class PinTable {
     this.#delete(userId)
 
     this.#pins.set(userId, pin)
-    this.#owners.set(pin.id, userId).set(newestOf(pin).id, userId)
+    this.#owners.set(pin.id, userId)
+    this.#owners.set(newestRecord(pin).id, userId)
 
     if (!pin.isVerified) {
       this.#writes += 1
       this.#unverified.set(userId, this.#writes)
     }
 
-    const [evicted] = this.#unverified.size > UNVERIFIED_PINS_MAX ? this.#unverified.keys() : []
-    if (evicted !== undefined) {
-      this.#delete(evicted)
+    const evicted = this.#evictIfFull()
+    return { keyChange: before && keyChangeBetween(before, pin), evicted }
+  }
+
+  /** Forgets the oldest unverified pin if there are too many, and returns its user. */
+  #evictIfFull(): string | undefined {
+    const [oldest] = this.#unverified.keys()
+    if (oldest === undefined || this.#unverified.size <= UNVERIFIED_PINS_MAX) {
+      return undefined
     }
 
-    return { keyChange: before && keyChangeBetween(before, pin), evicted }
+    this.#delete(oldest)
+    return oldest
   }
 
   #delete(userId: string): void {
     const pin = this.#pins.get(userId)
     if (pin !== undefined) {
       this.#owners.delete(pin.id)
-      this.#owners.delete(newestOf(pin).id)
+      this.#owners.delete(newestRecord(pin).id)
     }
 
     this.#pins.delete(userId)
@@ -213,8 +231,8 @@ export class PinTable {
 }
 
 function keyChangeBetween(before: Pin, after: Pin): KeyChange | undefined {
-  const previousId = newestOf(before).id
-  const { userId, id } = newestOf(after)
+  const previousId = newestRecord(before).id
+  const { userId, id } = newestRecord(after)
   const needsApproval = after.change !== undefined
   const isKnown = id === previousId || id === before.id
 

@@ -15,11 +15,12 @@ export function findOwner(
   network: string,
   id: PeerId,
 ): Promise<UserEntry | undefined> {
-  const entryOf = (userId: string | undefined) =>
+  const readEntry = (userId: string | undefined) =>
     userId === undefined ? undefined : directoryShard(env, network, userId).entry(userId)
 
-  return directoryShard(env, network, id)
-    .claimant(id)
-    .then(entryOf)
-    .then((entry) => (entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined))
+  // A claim counts only if the claimant's own entry confirms it.
+  const ifConfirmed = (entry: UserEntry | undefined) =>
+    entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
+
+  return directoryShard(env, network, id).claimant(id).then(readEntry).then(ifConfirmed)
 }

@@ -40,9 +40,11 @@ export function addVoucher(
   const day = Math.floor(nowMs / DAY_MS)
   const today = issued.filter((voucher) => voucher.day === day)
   const isSpent = (account: string) =>
-    today.filter((each) => each.accounts.includes(account)).length >= quota
+    today.filter((voucher) => voucher.accounts.includes(account)).length >= quota
 
-  return today.length >= VOUCHERS_TOTAL_MAX || accounts.some(isSpent)
-    ? undefined
-    : [...today, { day, accounts }]
+  if (today.length >= VOUCHERS_TOTAL_MAX || accounts.some(isSpent)) {
+    return undefined
+  }
+
+  return [...today, { day, accounts }]
 }

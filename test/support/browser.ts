@@ -19,10 +19,10 @@ declare global {
   var chromiumOfTests: Promise<Browser> | undefined
 }
 
-const pageOf = (sdk: string) => `<!doctype html><meta charset="utf-8"><title>test page</title>
+const pageHtml = (sdk: string) => `<!doctype html><meta charset="utf-8"><title>test page</title>
 <script type="module">import * as sdk from './${sdk}'; globalThis.sdk = sdk; globalThis.ready = true</script>`
-const PAGE = pageOf('sdk.js')
-const PUBLISHED_PAGE = pageOf('waypost.js')
+const PAGE = pageHtml('sdk.js')
+const PUBLISHED_PAGE = pageHtml('waypost.js')
 
 /**
  * Chromium features that are disabled because they only slow tests down. In newer versions, the
@@ -118,7 +118,7 @@ export class TestBrowser {
 
   /** Opens a page with the SDK in `sdk`, in a renderer process of its own. */
   async page(): Promise<Page> {
-    return this.#open(await this.#context())
+    return this.#open(await this.#newContext())
   }
 
   /**
@@ -126,14 +126,14 @@ export class TestBrowser {
    * windows, whose storage is in memory.
    */
   async pageOnDisk(): Promise<Page> {
-    return this.#open(
-      await this.#adopt(await chromium.launchPersistentContext('', await launchOptions())),
-    )
+    const context = await chromium.launchPersistentContext('', await launchOptions())
+    return this.#open(await this.#adopt(context))
   }
 
   /** Opens an empty page in a renderer process of its own. */
   async emptyPage(): Promise<Page> {
-    return (await this.#context()).newPage()
+    const context = await this.#newContext()
+    return context.newPage()
   }
 
   /** Opens another tab in the same browser context. The tabs share the storage of the origin. */
@@ -145,7 +145,7 @@ export class TestBrowser {
     return this.#url
   }
 
-  async #context(): Promise<BrowserContext> {
+  async #newContext(): Promise<BrowserContext> {
     return this.#adopt(await this.#browser.newContext())
   }
 
@@ -195,7 +195,8 @@ export class TestBrowser {
   }
 
   async renderers(): Promise<number[]> {
-    return (await this.#processes()).filter(({ type }) => type === 'renderer').map(({ id }) => id)
+    const processes = await this.#processes()
+    return processes.filter(({ type }) => type === 'renderer').map(({ id }) => id)
   }
 
   /**
@@ -259,9 +260,8 @@ export async function onPlainHttp(page: Page): Promise<Page> {
 export async function losesLock(page: Page, part: string): Promise<void> {
   await page.evaluate(async (part) => {
     for (let tries = 0; tries < 200; tries++) {
-      const name = (await navigator.locks.query()).held?.find(({ name }) =>
-        name?.includes(part),
-      )?.name
+      const { held = [] } = await navigator.locks.query()
+      const name = held.find((lock) => lock.name?.includes(part))?.name
       if (name !== undefined) {
         return navigator.locks.request(name, { steal: true }, () => {})
       }
@@ -282,8 +282,9 @@ export function blockWebrtc(): void {
   }
 }
 
-async function published(): Promise<ReadonlyMap<string, string>> {
-  return new Map((await bundlePageClient()).map(({ fileName, code }) => [fileName, code]))
+async function publishedScripts(): Promise<ReadonlyMap<string, string>> {
+  const chunks = await bundlePageClient()
+  return new Map(chunks.map(({ fileName, code }) => [fileName, code]))
 }
 
 /**
@@ -307,7 +308,7 @@ export async function pageSdk(cheapNodeIds = false): Promise<string> {
 async function serveSdk(options: BrowserOptions): Promise<{ server: Server; url: string }> {
   const { asPublished = false, cheapNodeIds = false } = options
   const scripts = asPublished
-    ? await published()
+    ? await publishedScripts()
     : new Map([['sdk.js', await pageSdk(cheapNodeIds)]])
   const server = createServer((request, response) => {
     const script = scripts.get((request.url ?? '').slice(1))

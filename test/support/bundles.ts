@@ -31,7 +31,7 @@ function readCached(path: string): Bundle | undefined {
   try {
     const bundle: Bundle = JSON.parse(readFileSync(path, 'utf8'))
     for (const [input, cachedDigest] of Object.entries(bundle.inputs)) {
-      if (digestOf(input) !== cachedDigest) {
+      if (digestFile(input) !== cachedDigest) {
         return undefined
       }
     }
@@ -55,19 +55,19 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
   // Inline source code is part of the options, so the cache key already covers it.
   const files = Object.keys(metafile.inputs).filter((input) => existsSync(join(root, input)))
   const bundle: Bundle = {
-    inputs: Object.fromEntries(files.map((input) => [input, digestOf(input)])),
+    inputs: Object.fromEntries(files.map((input) => [input, digestFile(input)])),
     files: Object.fromEntries(outputFiles.map(({ path, text }) => [basename(path), text])),
   }
   mkdirSync(dirname(path), { recursive: true })
 
   // Another process may be using the same bundle, so replace the file atomically by renaming.
-  const ours = `${path}.${process.pid}`
-  writeFileSync(ours, JSON.stringify(bundle))
-  renameSync(ours, path)
+  const temporaryPath = `${path}.${process.pid}`
+  writeFileSync(temporaryPath, JSON.stringify(bundle))
+  renameSync(temporaryPath, path)
 
   return bundle
 }
 
-function digestOf(input: string): string {
+function digestFile(input: string): string {
   return digest(readFileSync(join(root, input)))
 }

@@ -64,9 +64,9 @@ export class ChatPage {
       const built = await bundle(folder, source)
       const { files } = built
       const server = createServer((request, response) => {
-        const path = /^\/(\?|$)/.test(request.url ?? '')
-          ? 'index.html'
-          : (request.url ?? '').slice(1)
+        const { url = '' } = request
+        const isRoot = url === '/' || url.startsWith('/?')
+        const path = isRoot ? 'index.html' : url.slice(1)
         const type = path.endsWith('.js') ? 'text/javascript' : 'text/html'
         response.writeHead(files.has(path) ? 200 : 404, {
           'Content-Type': type,
@@ -156,7 +156,7 @@ async function bundle(folder: string, source: string): Promise<Build> {
     build: { write: false },
   })
 
-  const outputs = [result].flat().flatMap((each) => ('output' in each ? each.output : []))
+  const outputs = [result].flat().flatMap((result) => ('output' in result ? result.output : []))
   const files = new Map(
     outputs.map((file) => [
       file.fileName,

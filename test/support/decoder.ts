@@ -17,7 +17,7 @@ export type Decoders = Readonly<Record<string, Readonly<Record<string, Decoder>>
 const MARGIN = 70_000 // more than any 16-bit length could reach
 const surroundings = new Uint8Array(3 * MARGIN).fill(0xff)
 
-async function outcome(decoder: Decoder, bytes: Uint8Array): Promise<unknown> {
+async function tryDecode(decoder: Decoder, bytes: Uint8Array): Promise<unknown> {
   try {
     return await decoder(bytes)
   } catch (error) {
@@ -40,8 +40,8 @@ export async function checkDecoder(decoder: Decoder, input: Uint8Array): Promise
   view.set(input)
 
   try {
-    const value = await outcome(decoder, alone)
-    if (!isDeepStrictEqual(value, await outcome(decoder, view))) {
+    const value = await tryDecode(decoder, alone)
+    if (!isDeepStrictEqual(value, await tryDecode(decoder, view))) {
       throw new Error('the result depends on bytes outside the input')
     }
 
@@ -110,8 +110,8 @@ export const ofJson = (read: (value: unknown) => unknown): Decoder =>
 export function chunksOf(bytes: Uint8Array): Uint8Array[] {
   const size = 1 + (bytes[0] ?? 0)
   const count = Math.ceil((bytes.length - 1) / size)
-  return Array.from({ length: count }, (_, at) =>
-    bytes.subarray(1 + at * size, 1 + (at + 1) * size),
+  return Array.from({ length: count }, (_, index) =>
+    bytes.subarray(1 + index * size, 1 + (index + 1) * size),
   )
 }
 

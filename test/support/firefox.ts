@@ -51,7 +51,8 @@ export async function firefoxPage(
       waiting = response
       events.emit('result', await json(request))
     } else if (request.url?.endsWith('.js')) {
-      const script = await (await fetch(sdkUrl + request.url.slice(1))).text()
+      const upstream = await fetch(sdkUrl + request.url.slice(1))
+      const script = await upstream.text()
       response.setHeader('Content-Type', 'text/javascript').end(script)
     } else {
       response.setHeader('Content-Type', 'text/html').end(PAGE)

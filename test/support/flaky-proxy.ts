@@ -18,11 +18,11 @@ export class FlakyProxy {
    * Callbacks that close the other end of each connection that was closed while the proxy was
    * silent.
    */
-  readonly #hungUp: (() => void)[] = []
+  readonly #pendingCloses: (() => void)[] = []
   /** Connections that will never forward anything again, not even a close. */
   readonly #lost = new WeakSet<Socket>()
-  #silent = false
-  #refuses = false
+  #isSilent = false
+  #isRefusing = false
   #slowness: Slowness | undefined
   /** If true, the proxy forwards half of the next chunk and then cuts the connection. */
   #cutsNext = false
@@ -35,10 +35,12 @@ export class FlakyProxy {
     const server = createServer()
     const proxy = new FlakyProxy(server)
     server.on('connection', (near) => {
-      if (proxy.#refuses) {
+      if (proxy.#isRefusing) {
         near.resetAndDestroy()
       } else {
-        proxy.#join(near, connect(port, '127.0.0.1'))
+        const far = connect(port, '127.0.0.1')
+        proxy.#forward(near, far)
+        proxy.#forward(far, near)
       }
     })
 
@@ -60,21 +62,21 @@ export class FlakyProxy {
    * delivers the buffered data and any pending close events, as TCP retransmission would.
    */
   goSilent(): void {
-    this.#silent = true
+    this.#isSilent = true
     for (const socket of this.#sockets) {
       socket.pause()
     }
   }
 
   speak(): void {
-    this.#silent = false
+    this.#isSilent = false
 
     for (const socket of this.#sockets) {
       socket.resume()
     }
 
-    for (const hangUp of this.#hungUp.splice(0)) {
-      hangUp()
+    for (const close of this.#pendingCloses.splice(0)) {
+      close()
     }
   }
 
@@ -87,7 +89,7 @@ export class FlakyProxy {
 
   /** Breaks all connections, and resets new ones until `recover`. */
   refuse(): void {
-    this.#refuses = true
+    this.#isRefusing = true
     this.cut()
   }
 
@@ -105,12 +107,12 @@ export class FlakyProxy {
       this.#lost.add(socket)
     }
 
-    this.#hungUp.length = 0
+    this.#pendingCloses.length = 0
   }
 
   /** Restores normal operation after `goSilent`, `refuse` or `slowDown`. */
   recover(): void {
-    this.#refuses = false
+    this.#isRefusing = false
     this.#slowness = undefined
     this.speak()
   }
@@ -123,64 +125,60 @@ export class FlakyProxy {
   }
 
   async close(): Promise<void> {
-    this.#silent = false
+    this.#isSilent = false
     this.cut()
     await new Promise((resolve) => this.#server.close(resolve))
   }
 
-  #join(near: Socket, far: Socket): void {
-    for (const [from, to] of [
-      [near, far],
-      [far, near],
-    ] as const) {
-      this.#sockets.add(from)
+  /** Forwards one direction of a connection. */
+  #forward(from: Socket, to: Socket): void {
+    this.#sockets.add(from)
 
-      if (this.#silent) {
-        from.pause()
+    if (this.#isSilent) {
+      from.pause()
+    }
+
+    // More data can arrive while the first half of the cut chunk is being written. Drop that
+    // data, because a TCP stream can end early but never has gaps.
+    let isBroken = false
+    const enqueue = this.#createDelayQueue()
+    from.on('data', (chunk) => {
+      if (isBroken || this.#lost.has(from)) {
+        return
       }
 
-      // More data can arrive while the first half of the cut chunk is being written. Drop that
-      // data, because a TCP stream can end early but never has gaps.
-      let broken = false
-      const inOrder = this.#delayLine()
-      from.on('data', (chunk) => {
-        if (broken || this.#lost.has(from)) {
-          return
-        }
+      isBroken = this.#cutsNext && chunk.length >= 2
 
-        broken = this.#cutsNext && chunk.length >= 2
+      if (!isBroken) {
+        return enqueue(chunk.length, () => to.write(chunk))
+      }
 
-        if (!broken) {
-          return inOrder(chunk.length, () => to.write(chunk))
-        }
+      this.#cutsNext = false
+      to.write(chunk.subarray(0, chunk.length >> 1), () => this.cut())
+    })
 
-        this.#cutsNext = false
-        to.write(chunk.subarray(0, chunk.length >> 1), () => this.cut())
-      })
+    from.on('error', () => {})
+    from.on('close', () => {
+      this.#sockets.delete(from)
 
-      from.on('error', () => {})
-      from.on('close', () => {
-        this.#sockets.delete(from)
+      if (this.#lost.has(from)) {
+        return
+      }
 
-        if (this.#lost.has(from)) {
-          return
-        }
-
-        // A silent network does not forward the close either.
-        if (this.#silent) {
-          this.#hungUp.push(() => to.destroy())
-        } else {
-          inOrder(0, () => to.destroy())
-        }
-      })
-    }
+      // A silent network does not forward the close either.
+      if (this.#isSilent) {
+        this.#pendingCloses.push(() => to.destroy())
+      } else {
+        enqueue(0, () => to.destroy())
+      }
+    })
   }
 
   /**
    * Returns a function that runs actions in order, each when its bytes would have crossed the
    * network.
    */
-  #delayLine(): (bytes: number, action: () => void) => void {
+  #createDelayQueue(): (bytes: number, action: () => void) => void {
     let waiting = 0
     let previous = Promise.resolve()
     let busyUntilMs = 0

@@ -34,19 +34,24 @@ export async function workDuring(page: Page, act: () => Promise<void>): Promise<
     events.push(...(value as unknown as TraceEvent[])),
   )
 
-  const metric = async (name: string) => {
+  const readMetricMs = async (name: string) => {
     const { metrics } = await session.send('Performance.getMetrics')
-    return (metrics.find((each) => each.name === name)?.value ?? 0) * 1_000
+    return (metrics.find((metric) => metric.name === name)?.value ?? 0) * 1_000
   }
   const complete = new Promise((resolve) => session.once('Tracing.tracingComplete', resolve))
   await session.send('Tracing.start', {
     traceConfig: { includedCategories: ['toplevel', 'devtools.timeline'] },
   })
 
-  const before = [await metric('TaskDuration'), await metric('ScriptDuration')] as const
-  await act()
+  const readCpuTimes = async () => ({
+    taskMs: await readMetricMs('TaskDuration'),
+    scriptMs: await readMetricMs('ScriptDuration'),
+  })
 
-  const after = [await metric('TaskDuration'), await metric('ScriptDuration')] as const
+  const before = await readCpuTimes()
+  await act()
+  const after = await readCpuTimes()
+
   await session.send('Tracing.end')
   await complete
   await session.detach()
@@ -57,8 +62,8 @@ export async function workDuring(page: Page, act: () => Promise<void>): Promise<
 
   return {
     frames,
-    perFrameMs: (after[0] - before[0]) / frames,
-    scriptPerFrameMs: (after[1] - before[1]) / frames,
+    perFrameMs: (after.taskMs - before.taskMs) / frames,
+    scriptPerFrameMs: (after.scriptMs - before.scriptMs) / frames,
     longestTaskMs: Math.max(...tasks.map(({ tdur = 0 }) => tdur / 1_000)),
   }
 }

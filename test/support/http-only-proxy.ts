@@ -20,13 +20,17 @@ export class HttpOnlyProxy {
         answer.on('error', () => response.destroy()).pipe(response)
       })
       response.req.pipe(forwarded).on('error', () => response.destroy())
-      response.on('close', () => response.writableFinished || forwarded.destroy())
+      response.on('close', () => {
+        if (!response.writableFinished) {
+          forwarded.destroy()
+        }
+      })
     })
 
     this.#server.on('connection', (socket) => {
-      this.#sockets.add(
-        socket.on('error', () => {}).on('close', () => this.#sockets.delete(socket)),
-      )
+      this.#sockets.add(socket)
+      socket.on('error', () => {})
+      socket.on('close', () => this.#sockets.delete(socket))
     })
 
     this.#server.on('upgrade', ({ url: path, headers }, near: Duplex) => {
@@ -38,17 +42,15 @@ export class HttpOnlyProxy {
         return
       }
 
-      const forwarded = request({ host: '127.0.0.1', port, path, headers }).on('error', () =>
-        near.destroy(),
-      )
+      const forwarded = request({ host: '127.0.0.1', port, path, headers })
+      forwarded.on('error', () => near.destroy())
       forwarded.end().on('upgrade', (answer, far, head) => {
         const lines = Object.entries(answer.headers).map(([name, value]) => `${name}: ${value}\r\n`)
         near.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
         near.write(head)
-        far
-          .on('error', () => near.destroy())
-          .pipe(near)
-          .pipe(far)
+
+        far.on('error', () => near.destroy())
+        far.pipe(near).pipe(far)
         near.on('close', () => far.destroy())
       })
     })

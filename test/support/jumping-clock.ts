@@ -57,17 +57,18 @@ class Timer {
 }
 
 export function installClock(): void {
-  const starter =
+  const timerFactory =
     (repeats: boolean) =>
     (fire: (...args: unknown[]) => void, ms = 0, ...args: unknown[]) =>
       new Timer(() => fire(...args), ms, repeats)
   const clear = (timer: Timer | NodeJS.Timeout) =>
     timer instanceof Timer ? timer.clear() : real.clearTimeout(timer)
+
   Date.now = () => real.now() + aheadMs
   performance.now = () => real.monotonicNow() + aheadMs
   Object.assign(globalThis, {
-    setTimeout: starter(false),
-    setInterval: starter(true),
+    setTimeout: timerFactory(false),
+    setInterval: timerFactory(true),
     clearTimeout: clear,
     clearInterval: clear,
   })

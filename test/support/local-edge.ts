@@ -187,7 +187,8 @@ export class LocalEdge {
   #startTicking(): void {
     this.#ticker = setTimeout(async () => {
       // The request fails while the edge is down, which is expected.
-      this.evictions += Number(await control(new URL(this.url), 'tick', []).catch(() => 0))
+      const evicted = await control(new URL(this.url), 'tick', []).catch(() => 0)
+      this.evictions += Number(evicted)
       this.#ticker?.refresh()
     }, TICK_MS)
   }
@@ -215,7 +216,7 @@ async function buildWorker(options: EdgeOptions): Promise<BuiltWorker> {
   const classNames = bindings.map(({ class_name }) => class_name)
   const files = await bundled({
     ...workerBundle,
-    stdin: { contents: entryOf(classNames, entry), resolveDir: repository },
+    stdin: { contents: entryModule(classNames, entry), resolveDir: repository },
     plugins: [cheapNodeIdsBundled],
   })
 
@@ -297,7 +298,7 @@ async function listenOn(port: number): Promise<Server | undefined> {
  * Returns a module that re-exports `entry`, and adds any object classes that `entry` does not
  * export.
  */
-function entryOf(classes: readonly string[], entry = 'workers/index.ts'): string {
+function entryModule(classes: readonly string[], entry = 'workers/index.ts'): string {
   return `import * as own from ${JSON.stringify(`./${entry}`)}
 import * as all from './workers/index.ts'
 export const { ${classes} } = { ...all, ...own }

@@ -35,8 +35,8 @@ export class NodeMember {
   readonly frames: Frame[] = []
   readonly closes: { readonly code: number; readonly reason: string }[] = []
   readonly socket: SocketLike
-  #read = 0
-  #changed: () => void = () => {}
+  #nextIndex = 0
+  #wakeWaiter: () => void = () => {}
 
   constructor(socket: SocketLike) {
     this.socket = socket
@@ -46,12 +46,12 @@ export class NodeMember {
         this.frames.push(...framesOf(new Uint8Array(data)).map(decode))
       }
 
-      this.#changed()
+      this.#wakeWaiter()
     })
 
     socket.addEventListener('close', ({ code, reason }) => {
       this.closes.push({ code, reason })
-      this.#changed()
+      this.#wakeWaiter()
     })
   }
 
@@ -66,28 +66,28 @@ export class NodeMember {
   /** Returns the next frame of this kind, and skips those before it. */
   async next<Kind extends FrameKind>(kind: Kind): Promise<Extract<Frame, { kind: Kind }>> {
     for (;;) {
-      while (this.#read < this.frames.length) {
-        const frame = this.frames[this.#read++]!
+      while (this.#nextIndex < this.frames.length) {
+        const frame = this.frames[this.#nextIndex++]!
         if (frame.kind === kind) {
           return frame as Extract<Frame, { kind: Kind }>
         }
       }
 
-      await this.#change()
+      await this.#waitForChange()
     }
   }
 
   async closed(): Promise<{ readonly code: number; readonly reason: string }> {
     while (this.closes.length === 0) {
-      await this.#change()
+      await this.#waitForChange()
     }
 
     return this.closes[0]!
   }
 
-  #change(): Promise<void> {
+  #waitForChange(): Promise<void> {
     return new Promise((resolve) => {
-      this.#changed = resolve
+      this.#wakeWaiter = resolve
     })
   }
 }

@@ -30,7 +30,7 @@ export interface TestPass {
 }
 
 export const hash = nativeHash(crypto.subtle as unknown as Subtle)
-const keysOf = new Map<string, EdgeKeys>()
+const keysBySecret = new Map<string, EdgeKeys>()
 
 export async function passFor(subject: Uint8Array, options: TestPass = {}): Promise<string> {
   const { network = 'default', secret = TEST_SECRET } = options
@@ -40,8 +40,8 @@ export async function passFor(subject: Uint8Array, options: TestPass = {}): Prom
     throw new Error('the secret for the test pass is invalid')
   }
 
-  const keys = keysOf.get(secret) ?? (await edgeKeys(hash, bytes))
-  keysOf.set(secret, keys)
+  const keys = keysBySecret.get(secret) ?? (await edgeKeys(hash, bytes))
+  keysBySecret.set(secret, keys)
   return mintPass(hash, keys, network, { subject, expiresAtMs })
 }
 

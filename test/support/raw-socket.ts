@@ -5,6 +5,12 @@ import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 
 const OPCODE = { text: 1, binary: 2, close: 8 } as const
+const FINAL = 0x80
+const MASKED = 0x80
+/** These values of the 7-bit length mean that the real length follows, in 16 or 64 bits. */
+const LENGTH_16 = 126
+const LENGTH_64 = 127
+const EXTENDED_LENGTH_BYTES: Readonly<Record<number, number>> = { [LENGTH_16]: 2, [LENGTH_64]: 8 }
 
 export class RawSocket {
   readonly messages: Uint8Array[] = []
@@ -14,20 +20,20 @@ export class RawSocket {
   closeReason = ''
   readonly #tcp: Socket
   #received: Buffer = Buffer.alloc(0)
-  #open = false
-  #changed: () => void = () => {}
+  #isUpgraded = false
+  #wakeWaiter: () => void = () => {}
 
   private constructor(tcp: Socket) {
     this.#tcp = tcp
     tcp.on('data', (chunk) => {
       this.#received = Buffer.concat([this.#received, chunk])
       this.#parse()
-      this.#changed()
+      this.#wakeWaiter()
     })
 
     tcp.on('close', () => {
       this.closed = true
-      this.#changed()
+      this.#wakeWaiter()
     })
     tcp.on('error', () => {
       // Errors can be ignored, because a close event always follows.
@@ -56,7 +62,7 @@ export class RawSocket {
       ].join('\r\n'),
     )
 
-    await socket.until(() => socket.#open)
+    await socket.until(() => socket.#isUpgraded)
     return socket
   }
 
@@ -74,20 +80,11 @@ export class RawSocket {
 
   send(message: Uint8Array | string): void {
     const payload = Buffer.from(message as Uint8Array)
-    const head = Buffer.alloc(payload.length < 126 ? 2 : payload.length < 65_536 ? 4 : 10)
-    head[0] = 0x80 | (typeof message === 'string' ? OPCODE.text : OPCODE.binary)
-    head[1] = 0x80 | (head.length === 2 ? payload.length : head.length === 4 ? 126 : 127)
-
-    if (head.length === 4) {
-      head.writeUInt16BE(payload.length, 2)
-    }
-
-    if (head.length === 10) {
-      head.writeUInt32BE(payload.length, 6)
-    }
+    const opcode = typeof message === 'string' ? OPCODE.text : OPCODE.binary
+    const header = encodeHeader(opcode, payload.length)
 
     // An all-zero mask is valid, and leaves the payload unchanged.
-    this.#tcp.write(Buffer.concat([head, Buffer.alloc(4), payload]))
+    this.#tcp.write(Buffer.concat([header, Buffer.alloc(4), payload]))
   }
 
   async until(condition: () => boolean): Promise<void> {
@@ -97,7 +94,7 @@ export class RawSocket {
       }
 
       await new Promise<void>((resolve) => {
-        this.#changed = resolve
+        this.#wakeWaiter = resolve
       })
     }
   }
@@ -107,7 +104,7 @@ export class RawSocket {
   }
 
   #parse(): void {
-    if (!this.#open) {
+    if (!this.#isUpgraded) {
       const end = this.#received.indexOf('\r\n\r\n')
       if (end < 0) {
         return
@@ -119,10 +116,10 @@ export class RawSocket {
       }
 
       this.#received = this.#received.subarray(end + 4)
-      this.#open = true
+      this.#isUpgraded = true
     }
 
-    for (let frame = this.#next(); frame !== undefined; frame = this.#next()) {
+    for (let frame = this.#takeFrame(); frame !== undefined; frame = this.#takeFrame()) {
       if (frame.opcode === OPCODE.binary) {
         this.messages.push(frame.payload)
       }
@@ -138,33 +135,49 @@ export class RawSocket {
     }
   }
 
-  #next(): { readonly opcode: number; readonly payload: Uint8Array } | undefined {
+  #takeFrame(): { readonly opcode: number; readonly payload: Uint8Array } | undefined {
     const bytes = this.#received
     if (bytes.length < 2) {
       return undefined
     }
 
-    const short = bytes[1]! & 0x7f
-    const head = short === 127 ? 10 : short === 126 ? 4 : 2
-    if (bytes.length < head) {
+    const shortLength = bytes[1]! & 0x7f
+    const headerBytes = 2 + (EXTENDED_LENGTH_BYTES[shortLength] ?? 0)
+    if (bytes.length < headerBytes) {
       return undefined
     }
 
-    const length =
-      short === 127
-        ? Number(bytes.readBigUInt64BE(2))
-        : short === 126
-          ? bytes.readUInt16BE(2)
-          : short
-
-    if (bytes.length < head + length) {
+    const end = headerBytes + readLength(bytes, shortLength)
+    if (bytes.length < end) {
       return undefined
     }
 
-    this.#received = bytes.subarray(head + length)
-    return {
-      opcode: bytes[0]! & 0x0f,
-      payload: new Uint8Array(bytes.subarray(head, head + length)),
-    }
+    this.#received = bytes.subarray(end)
+    return { opcode: bytes[0]! & 0x0f, payload: new Uint8Array(bytes.subarray(headerBytes, end)) }
   }
+}
+
+function encodeHeader(opcode: number, length: number): Buffer {
+  const first = FINAL | opcode
+  if (length < LENGTH_16) {
+    return Buffer.of(first, MASKED | length)
+  }
+
+  if (length <= 0xffff) {
+    const header = Buffer.of(first, MASKED | LENGTH_16, 0, 0)
+    header.writeUInt16BE(length, 2)
+    return header
+  }
+
+  const header = Buffer.concat([Buffer.of(first, MASKED | LENGTH_64), Buffer.alloc(8)])
+  header.writeBigUInt64BE(BigInt(length), 2)
+  return header
+}
+
+function readLength(frame: Buffer, shortLength: number): number {
+  if (shortLength === LENGTH_64) {
+    return Number(frame.readBigUInt64BE(2))
+  }
+
+  return shortLength === LENGTH_16 ? frame.readUInt16BE(2) : shortLength
 }

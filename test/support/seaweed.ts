@@ -89,15 +89,15 @@ export async function startBucket(logFile: string): Promise<Bucket> {
   const isReady = async () =>
     (await write(`http://127.0.0.1:${options['filer.port']}/buckets/waypost/ready`)) &&
     (await write(`${endpoint}/waypost/probe/ready`))
-  for (
-    const endMs = performance.now() + START_MS;
-    !(await isReady().catch(() => false));
-    await sleep(250)
-  ) {
+
+  const endMs = performance.now() + START_MS
+  while (!(await isReady().catch(() => false))) {
     if (performance.now() > endMs || child.exitCode !== null) {
       await stop()
       throw new Error(`SeaweedFS did not start; see ${logFile}`)
     }
+
+    await sleep(250)
   }
 
   const env = {

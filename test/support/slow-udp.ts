@@ -15,13 +15,24 @@ export async function slowUdp(host: string, toPort: number, delayMs: number): Pr
   const backs = new Map<string, Socket>()
   let packets = 0
   let isClosed = false
-  const later = (send: () => void) => setTimeout(() => isClosed || send(), delayMs)
+
+  const later = (send: () => void) => {
+    setTimeout(() => {
+      if (!isClosed) {
+        send()
+      }
+    }, delayMs)
+  }
+
   front.on('message', (packet, { address, port }) => {
     packets++
-    const back =
-      backs.get(`${address}:${port}`) ??
-      createSocket('udp4', (answer) => later(() => front.send(answer, port, address)))
-    backs.set(`${address}:${port}`, back)
+
+    // Each client gets its own socket to the server, so that answers find their way back.
+    const client = `${address}:${port}`
+    const onAnswer = (answer: Buffer) => later(() => front.send(answer, port, address))
+    const back = backs.get(client) ?? createSocket('udp4', onAnswer)
+    backs.set(client, back)
+
     later(() => back.send(packet, toPort, '127.0.0.1'))
   })
 

@@ -31,7 +31,7 @@ export class StunServer {
         return
       }
 
-      socket.send(answerTo(message, mapping ?? from), from.port, from.address)
+      socket.send(bindingResponse(message, mapping ?? from), from.port, from.address)
     })
   }
 
@@ -53,17 +53,17 @@ export class StunServer {
   }
 }
 
-function answerTo(request: Buffer, { address, port }: Mapping): Buffer {
-  const answer = Buffer.alloc(HEADER_BYTES + 12)
-  answer.writeUInt16BE(RESPONSE, 0)
-  answer.writeUInt16BE(12, 2)
-  request.copy(answer, 4, 4, HEADER_BYTES) // Copy the magic cookie and the transaction id.
-  answer.writeUInt16BE(XOR_MAPPED_ADDRESS, HEADER_BYTES)
-  answer.writeUInt16BE(8, HEADER_BYTES + 2)
-  answer.writeUInt8(1, HEADER_BYTES + 5)
-  answer.writeUInt16BE(port ^ (COOKIE >>> 16), HEADER_BYTES + 6)
+function bindingResponse(request: Buffer, { address, port }: Mapping): Buffer {
+  const response = Buffer.alloc(HEADER_BYTES + 12)
+  response.writeUInt16BE(RESPONSE, 0)
+  response.writeUInt16BE(12, 2)
+  request.copy(response, 4, 4, HEADER_BYTES) // Copy the magic cookie and the transaction id.
+  response.writeUInt16BE(XOR_MAPPED_ADDRESS, HEADER_BYTES)
+  response.writeUInt16BE(8, HEADER_BYTES + 2)
+  response.writeUInt8(1, HEADER_BYTES + 5)
+  response.writeUInt16BE(port ^ (COOKIE >>> 16), HEADER_BYTES + 6)
 
   const bits = address.split('.').reduce((bits, part) => bits * 256 + Number(part), 0)
-  answer.writeUInt32BE((bits ^ COOKIE) >>> 0, HEADER_BYTES + 8)
-  return answer
+  response.writeUInt32BE((bits ^ COOKIE) >>> 0, HEADER_BYTES + 8)
+  return response
 }

@@ -58,11 +58,11 @@ export class TurnServer {
     ]
 
     this.#child = spawn(path, args, { stdio: ['ignore', 'pipe', 'pipe'], cwd: this.#folder })
-    const keep = (chunk: Buffer) => {
+    const appendToLog = (chunk: Buffer) => {
       this.#log += chunk.toString()
     }
-    this.#child.stdout?.on('data', keep)
-    this.#child.stderr?.on('data', keep)
+    this.#child.stdout?.on('data', appendToLog)
+    this.#child.stderr?.on('data', appendToLog)
     process.once('exit', () => this.#child.kill('SIGKILL'))
   }
 
@@ -75,12 +75,7 @@ export class TurnServer {
     const server = new TurnServer(path, await freePort(), await freePort())
     const untilMs = Date.now() + 20_000
 
-    while (
-      !(await server.#commands().then(
-        () => true,
-        () => false,
-      ))
-    ) {
+    while (!(await server.#isReady())) {
       if (Date.now() > untilMs) {
         throw new Error(`coturn did not start:\n${server.log}`)
       }
@@ -100,7 +95,7 @@ export class TurnServer {
   }
 
   async sessions(): Promise<TurnSession[]> {
-    const output = await this.#commands('ps')
+    const output = await this.#runCommands('ps')
     return [...output.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({
       id,
       user,
@@ -110,27 +105,34 @@ export class TurnServer {
   /** Ends the sessions with expired credentials. Returns their users. */
   async endExpired(): Promise<string[]> {
     const sessions = await this.sessions()
-    const over = sessions.filter(({ user }) => Number.parseInt(user, 10) * 1_000 <= Date.now())
-    if (over.length > 0) {
-      await this.#commands(...over.map(({ id }) => `cs ${id}`))
+    const expired = sessions.filter(({ user }) => Number.parseInt(user, 10) * 1_000 <= Date.now())
+    if (expired.length > 0) {
+      await this.#runCommands(...expired.map(({ id }) => `cs ${id}`))
     }
 
-    return over.map(({ user }) => user)
+    return expired.map(({ user }) => user)
   }
 
   async stop(): Promise<void> {
-    const gone = new Promise((resolve) => this.#child.once('exit', resolve))
+    const exited = new Promise((resolve) => this.#child.once('exit', resolve))
     this.#child.kill('SIGKILL')
 
     if (this.#child.exitCode === null && this.#child.signalCode === null) {
-      await gone
+      await exited
     }
 
     rmSync(this.#folder, { recursive: true, force: true })
   }
 
+  #isReady(): Promise<boolean> {
+    return this.#runCommands().then(
+      () => true,
+      () => false,
+    )
+  }
+
   /** Runs commands in coturn's admin console, and returns the output. */
-  #commands(...commands: string[]): Promise<string> {
+  #runCommands(...commands: string[]): Promise<string> {
     return new Promise((resolve, reject) => {
       let output = ''
       const socket = connect(this.#commandPort, '127.0.0.1')

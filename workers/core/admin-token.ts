@@ -16,13 +16,8 @@ export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | unde
 
   const presented = bearerOf(c.req.raw)
   if (presented === undefined) {
-    return refuse(
-      c,
-      401,
-      'admin-missing',
-      'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>',
-      BEARER,
-    )
+    const message = 'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>'
+    return refuse(c, 401, 'admin-missing', message, BEARER)
   }
 
   if (!(await isAdminToken(c, presented))) {
@@ -39,6 +34,7 @@ export async function isAdminToken(c: EdgeContext, presented: string): Promise<b
     return false
   }
 
+  // Hashing gives both values the same length, so the comparison does not reveal the token's.
   return equalMacs(await sha256Of(presented), await sha256Of(expected))
 }
 

@@ -34,14 +34,15 @@ export interface AdmissionContext extends PassIssuer {
 const spent = new ReplayCache()
 const load = new PassLoad()
 
-// We cache values instead of promises, because in workerd a promise created by one request may
-// never resolve for another.
-let suite: AdmissionSuite | undefined
 interface CachedRing {
   readonly secret: string | undefined
   readonly previous: string | undefined
   readonly ring: KeyRing
 }
+
+// We cache values instead of promises, because in workerd a promise created by one request may
+// never resolve for another.
+let suite: AdmissionSuite | undefined
 let cached: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
@@ -53,19 +54,21 @@ export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const sha256Of = (text: string) => hash.sha256(utf8(text))
 
+/** Returns what is needed to check a pass, which is less than what is needed to issue one. */
 export async function passCheck(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
-  let known = cached
-  if (known === undefined || known.secret !== secret || known.previous !== previous) {
-    known = { secret, previous, ring: await keyRing(hash, env) }
-    cached = known
+
+  let current = cached
+  if (current === undefined || current.secret !== secret || current.previous !== previous) {
+    current = { secret, previous, ring: await keyRing(hash, env) }
+    cached = current
   }
 
-  return { hash, ring: known.ring }
+  return { hash, ring: current.ring }
 }
 
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
-  const base = settings(env).PROOF_OF_WORK_BITS
+  const baseBits = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
 
   const { ring } = await passCheck(env)
@@ -77,7 +80,7 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
     isCalm: (nowMs) => load.perSecond(nowMs) <= PASSES_PER_SECOND_CALM,
     bits: (nowMs, extra = 0) =>
-      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), base) + extra),
+      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), baseBits) + extra),
   }
 }
 

@@ -48,8 +48,30 @@ const PASS_CODES = {
   'wrong-key': 'pass-foreign',
 } as const satisfies Partial<Record<AdmissionRefusal, RefusalCode>>
 
-function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof PASS_CODES] {
+const PASS_ERRORS = {
+  'pass-malformed': 'the Authorization header has no valid pass; get one from POST /v1/passes',
+  'pass-expired': 'the pass has expired; get a new one from POST /v1/passes',
+  'pass-forged': 'the pass was not issued by this edge; get a new one from POST /v1/passes',
+  'pass-foreign': 'the pass is for another network or peer',
+} as const
+
+type PassErrorCode = keyof typeof PASS_ERRORS
+
+/** The lengths of a pass request in base64url. */
+const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].map((bytes) =>
+  Math.ceil((bytes * 8) / 6),
+)
+
+function toPassErrorCode(refusal: AdmissionRefusal): PassErrorCode {
   return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
+}
+
+function passRefusal(code: PassErrorCode): HttpRefusal {
+  if (code === 'pass-foreign') {
+    return [403, code, PASS_ERRORS[code]]
+  }
+
+  return [401, code, PASS_ERRORS[code], BEARER]
 }
 
 /**
@@ -64,9 +86,11 @@ export async function passChallenge(
   const { ring, random, bits, isCalm } = await admissionContext(env)
   const nowMs = Date.now()
   const address = limitedAddress(c.req.raw, env)
+
   const isFree = isCalm(nowMs) && hasFreePass(env, address, nowMs)
-  const usual = isFree ? 0 : bits(nowMs, extraBits(env, address, network, nowMs))
-  const difficulty = Math.max(usual, minProofOfWorkBits(c))
+  const bitsForLoad = isFree ? 0 : bits(nowMs, extraBits(env, address, network, nowMs))
+  const difficulty = Math.max(bitsForLoad, minProofOfWorkBits(c))
+
   const terms = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
 
@@ -99,22 +123,13 @@ export async function issuePass(
   const nowMs = Date.now()
   const { origin } = new URL(c.req.url)
   const address = limitedAddress(c.req.raw, env)
+
   const takeFree = () =>
     context.bits(nowMs) === 0 || (context.isCalm(nowMs) && takeFreePass(env, address, nowMs))
-  const issued = await decidePass(
-    context,
-    body,
-    {
-      origin,
-      network: c.get('network'),
-      socket,
-      address,
-      bitsMin: minProofOfWorkBits(c),
-      takeFree,
-    },
-    nowMs,
-  )
+  const bitsMin = minProofOfWorkBits(c)
+  const terms = { origin, network: c.get('network'), socket, address, bitsMin, takeFree }
 
+  const issued = await decidePass(context, body, terms, nowMs)
   if (typeof issued !== 'string') {
     context.load.note(nowMs)
   }
@@ -150,11 +165,12 @@ export async function authenticateSocket(
   const session = await sessionOf(hash, join.peer, join.session)
   c.set('join', { ...join, session })
 
-  if (!PASS_REQUEST_LENGTHS.includes(pass.length)) {
+  const isPassRequest = PASS_REQUEST_LENGTHS.includes(pass.length)
+  if (!isPassRequest) {
     return authenticate(c, pass, token, join.peer)
   }
 
-  const issued = await firstPass(c, pass, socketOfRoom(room, session))
+  const issued = await issueFirstPass(c, pass, socketOfRoom(room, session))
   if (typeof issued !== 'string') {
     return issued
   }
@@ -163,15 +179,10 @@ export async function authenticateSocket(
   return authenticate(c, issued, token, join.peer)
 }
 
-/** The lengths of a pass request in base64url. */
-const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].map((bytes) =>
-  Math.ceil((bytes * 8) / 6),
-)
-
 /**
  * Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal.
  */
-async function firstPass(
+async function issueFirstPass(
   c: EdgeContext,
   presented: string,
   socket: Uint8Array,
@@ -183,30 +194,19 @@ async function firstPass(
 
   const issued = await issuePass(c, body, socket)
   if (typeof issued !== 'string') {
-    return (await admitNewPeer(c)) ?? issued.pass
+    const refusal = await admitNewPeer(c)
+    return refusal ?? issued.pass
   }
 
-  const code = passCode(issued)
+  const code = toPassErrorCode(issued)
   if (code !== 'pass-expired' && code !== 'pass-forged') {
     return passRefusal(code)
   }
 
   // The refusal includes a fresh challenge, so that the client can retry without another round
   // trip.
-  return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
-}
-
-const PASS_ERRORS = {
-  'pass-malformed': 'the Authorization header has no valid pass; get one from POST /v1/passes',
-  'pass-expired': 'the pass has expired; get a new one from POST /v1/passes',
-  'pass-forged': 'the pass was not issued by this edge; get a new one from POST /v1/passes',
-  'pass-foreign': 'the pass is for another network or peer',
-} as const
-
-function passRefusal(code: keyof typeof PASS_ERRORS): HttpRefusal {
-  return code === 'pass-foreign'
-    ? [403, code, PASS_ERRORS[code]]
-    : [401, code, PASS_ERRORS[code], BEARER]
+  const { challenge } = await passChallenge(c)
+  return [401, code, PASS_ERRORS[code], { detail: challenge }]
 }
 
 /**
@@ -233,15 +233,10 @@ async function authenticate(
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
   const { ring } = await passCheck(c.env)
-  const pass = await checkPass(
-    hash,
-    ring,
-    presented,
-    { network: c.get('network'), subject },
-    Date.now(),
-  )
+  const expected = { network: c.get('network'), subject }
+  const pass = await checkPass(hash, ring, presented, expected, Date.now())
 
-  return typeof pass === 'string' ? passRefusal(passCode(pass)) : { pass, token }
+  return typeof pass === 'string' ? passRefusal(toPassErrorCode(pass)) : { pass, token }
 }
 
 /**

@@ -25,7 +25,7 @@ import { addressOf } from './middleware/client-address.ts'
 import * as s from './schema.ts'
 
 /** The audit entries of write requests that are still being handled. */
-const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
+const pendingWrites = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
 /**
  * When each kind of read was last recorded, keyed by its audit entry. This saves an object call for
  * every repeated read.
@@ -37,26 +37,31 @@ const auditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const { access, query = {} } = c.get('route') ?? {}
   const declared = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(query, name))
-  const details = detailsOf(c, { ...c.req.param(), ...Object.fromEntries(declared) })
+  const details = toAuditDetails(c, { ...c.req.param(), ...Object.fromEntries(declared) })
   const entry = {
     action: `${c.req.method} ${routePath(c)}`,
     details,
     address: addressOf(c.req.raw) ?? null,
   }
 
-  if (c.req.method !== 'GET' && c.req.method !== 'HEAD') {
-    changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
+  const isRead = c.req.method === 'GET' || c.req.method === 'HEAD'
+  if (!isRead) {
+    const atMs = await auditLog(c).record(entry, isRead)
+    pendingWrites.set(c, { atMs, details })
     return
   }
 
   const key = JSON.stringify(entry)
-  if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) {
+  const lastRecordedAtMs = recordedReads.get(key) ?? 0
+  if (Date.now() - lastRecordedAtMs < AUDIT_READS_EVERY_MS) {
     return
   }
 
   const recorded = auditLog(c)
-    .record(entry, true)
-    .then((atMs) => void recordedReads.set(key, atMs))
+    .record(entry, isRead)
+    .then((atMs) => {
+      recordedReads.set(key, atMs)
+    })
 
   if (access === 'admin') {
     await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
@@ -80,9 +85,9 @@ function logInsteadOfStoring(entry: object, error: unknown): void {
 
 /** Adds values from the request's body to the request's audit entry. */
 export function addAuditDetails(c: EdgeContext, values: object): void {
-  const change = changes.get(c)
-  if (change !== undefined) {
-    change.details = { ...change.details, ...detailsOf(c, values) }
+  const write = pendingWrites.get(c)
+  if (write !== undefined) {
+    write.details = { ...write.details, ...toAuditDetails(c, values) }
   }
 }
 
@@ -93,10 +98,10 @@ export function addAuditDetails(c: EdgeContext, values: object): void {
 export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   await next()
 
-  const change = changes.get(c)
-  if (change !== undefined) {
+  const write = pendingWrites.get(c)
+  if (write !== undefined) {
     await auditLog(c)
-      .complete(change.atMs, c.res.status, change.details)
+      .complete(write.atMs, c.res.status, write.details)
       .catch(logFailure('completing an audit entry'))
   }
 }
@@ -105,11 +110,12 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
  * Converts values to audit details. The admin token is redacted, in case somebody pasted it into
  * the wrong field.
  */
-function detailsOf(c: EdgeContext, values: object): AuditDetails {
+function toAuditDetails(c: EdgeContext, values: object): AuditDetails {
   const token = c.get('settings').ADMIN_TOKEN as string
-  const cleaned = (value: unknown) =>
+  const redact = (value: unknown) =>
     String(value).replaceAll(token, '[token]').slice(0, AUDIT_VALUE_LENGTH_MAX)
-  return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, cleaned(value)]))
+
+  return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, redact(value)]))
 }
 
 const AuditEntry = s.object({
@@ -134,9 +140,9 @@ export const auditRoute: Route = {
     ),
   },
   async handler(c) {
-    const entries = await auditLog(c).entries(
-      Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER),
-    )
+    const beforeMs = Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER)
+    const entries = await auditLog(c).entries(beforeMs)
+
     return c.json({ entries })
   },
 }

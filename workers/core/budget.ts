@@ -25,7 +25,11 @@ export async function payerOfRequest(request: Request, env: Env, userId?: string
     return undefined
   }
 
-  return userId === undefined ? payerCalled(env, accountAt(address)) : payerOfUser(env, userId)
+  if (userId !== undefined) {
+    return payerOfUser(env, userId)
+  }
+
+  return hashToPayer(env, accountNameFor(address))
 }
 
 /**
@@ -33,19 +37,20 @@ export async function payerOfRequest(request: Request, env: Env, userId?: string
  * share a few accounts, and each /56 in it reaches only two of them, which leaves the others to its
  * neighbours.
  */
-function accountAt(address: string): string {
+function accountNameFor(address: string): string {
   const { range, subnet } = splitAddress(address)
   if (subnet === undefined) {
     return `payer at ${range}`
   }
 
   const home = subnet >> 8
-  return `payer at ${range} ${(home + (subnet % 2)) % ACCOUNTS_PER_RANGE}`
+  const account = (home + (subnet % 2)) % ACCOUNTS_PER_RANGE
+  return `payer at ${range} ${account}`
 }
 
-export const payerOfUser = (env: Env, userId: string) => payerCalled(env, `payer named ${userId}`)
+export const payerOfUser = (env: Env, userId: string) => hashToPayer(env, `payer named ${userId}`)
 
-async function payerCalled(env: Env, name: string): Promise<number> {
+async function hashToPayer(env: Env, name: string): Promise<number> {
   const hash = await keyedHash(env, name)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
 }
@@ -59,20 +64,21 @@ export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
 }
 
 /**
- * Charges a write to the caller's budget and performs it. The cost is refunded if `wrote` reports
+ * Charges a write to the caller's budget and performs it. The cost is refunded if `hasStored` reports
  * that nothing was stored.
  */
 export async function paidWrite<Result>(
   c: EdgeContext,
   cost: Cost,
   write: () => Promise<Result>,
-  wrote: (result: Result) => boolean,
+  hasStored: (result: Result) => boolean,
 ): Promise<Result> {
-  const [budget, payer] = [new Budget(c.env, Date.now), await payerOf(c)]
+  const budget = new Budget(c.env, Date.now)
+  const payer = await payerOf(c)
   await budget.pay(payer, cost)
 
   const result = await write()
-  if (!wrote(result)) {
+  if (!hasStored(result)) {
     budget.refund(payer, cost)
   }
 

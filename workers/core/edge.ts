@@ -21,7 +21,7 @@ import { checkAccess } from './access/route-access.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { firstRefusal } from './feature.ts'
-import { breakersOf, isolate } from './metrics/counters.ts'
+import { getBreakers, isolate } from './metrics/counters.ts'
 import { measure } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
@@ -48,11 +48,25 @@ const REQUEST_CHECKS = [
   refuseUnlistedNetwork,
 ]
 
-const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
-const PRIORITIES: Readonly<Record<string, Priority>> = {
+const assignHttpRequestId = requestId({ headerName: 'X-Request-Id' })
+
+/** The priority of a route that declares none. Requests with other methods are `low`. */
+const DEFAULT_PRIORITIES: Readonly<Record<string, Priority>> = {
   PUT: 'normal',
   POST: 'normal',
   DELETE: 'normal',
+}
+
+/** All routes of the edge, keyed by method and path. */
+type RouteTable = Readonly<Record<string, Route | undefined>>
+
+interface EdgeParts {
+  readonly features: readonly EdgeFeature[]
+  readonly routes: RouteTable
+  readonly authorize: Authorize | undefined
+  /** Describes the first invalid setting, if there is one. */
+  findProblem(env: Env): string | undefined
+  fetchSelf(request: Request, env: Env, context: EdgeContext['executionCtx']): Promise<Response>
 }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
@@ -63,16 +77,10 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   // By default hono first builds a RegExpRouter, and then discards it for this one because it
   // cannot express our routes.
   const app = new Hono<Edge>({ router: new TrieRouter() })
-  const routes = Object.fromEntries(
+  const routes: RouteTable = Object.fromEntries(
     features.flatMap((feature) => Object.entries(feature.routes ?? {})),
   )
-  const objects = Object.assign({}, ...features.map((feature) => feature.objects))
-  for (const objectClass of Object.values<string>(objects)) {
-    breakersOf(objectClass)
-  }
-
-  const environmentOf = meterObjects(objects)
-  const problemOf = settingsChecker(features)
+  const findProblem = settingsChecker(features)
 
   const notifyFeatures = (exchange: Exchange) => {
     for (const feature of features) {
@@ -82,68 +90,23 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     return exchange.response
   }
 
-  /** Fills in the request's context and starts measuring it. */
-  const enter = (c: EdgeContext, next: Next) => {
-    const problem = problemOf(c.env)
-    const current = problem === undefined ? settings(c.env) : undefined
-    const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
-    const pattern = routePath(c, -1)
-    const route = routes[`${method} ${pattern}`]
-    const { env } = c
-
-    if (route?.socketRefusal !== undefined) {
-      setSocketRefusal(c.req.raw, route.socketRefusal)
-    }
-
-    if (!isRehearsal(c)) {
-      isolate() // The first request sets the isolate's start time.
-      if (authorize !== undefined) {
-        c.set('authorize', (request) => authorize(request, env))
-      }
-    }
-
-    c.set('features', features)
-    c.set('bareEnv', env)
-    c.set('route', route)
-    c.set('fetchSelf', async (request) => {
-      const context = c.executionCtx
-      return notifyFeatures({
-        request,
-        response: await app.fetch(request, env, context),
-        env,
-        context,
-      })
-    })
-
-    c.set('priority', route?.priority ?? PRIORITIES[method] ?? 'low')
-
-    if (current !== undefined) {
-      c.set('settings', current)
-    }
-
-    return measure(c, pattern, next, current, (meter) => {
-      c.set('meter', meter)
-      c.env = environmentOf(c.env, meter)
-    })
+  const fetchSelf: EdgeParts['fetchSelf'] = async (request, env, context) => {
+    const response = await app.fetch(request, env, context)
+    return notifyFeatures({ request, response, env, context })
   }
 
-  const check = async (c: EdgeContext, next: Next) => {
-    const problem = problemOf(c.env)
-
-    // Clients show the text after the semicolon as the error's hint, in place of their advice to
-    // check the network.
-    if (problem !== undefined) {
-      return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
-    }
-
-    return (await firstRefusal(REQUEST_CHECKS, (each) => each(c))) ?? shedLoad(c, next)
-  }
-
-  app.use(nameRequest, enter, responseHeaders, check, completeAudit)
+  const setUpContext = contextMiddleware({ features, routes, authorize, findProblem, fetchSelf })
+  app.use(
+    assignRequestId,
+    setUpContext,
+    responseHeaders,
+    checkMiddleware(findProblem),
+    completeAudit,
+  )
 
   for (const feature of features) {
-    for (const [at, route] of Object.entries<Route>(feature.routes ?? {})) {
-      const [method = '', path = ''] = at.split(' ')
+    for (const [methodAndPath, route] of Object.entries<Route>(feature.routes ?? {})) {
+      const [method = '', path = ''] = methodAndPath.split(' ')
       app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
     }
   }
@@ -163,6 +126,66 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   return worker
 }
 
+/** Returns the middleware that fills in a request's context and starts measuring the request. */
+function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf }: EdgeParts) {
+  const objects = Object.assign({}, ...features.map((feature) => feature.objects))
+  const wrapBindings = meterObjects(objects)
+
+  // This makes each class appear in the metrics before its first call.
+  for (const objectClass of Object.values<string>(objects)) {
+    getBreakers(objectClass)
+  }
+
+  return (c: EdgeContext, next: Next) => {
+    const { env } = c
+    const validSettings = findProblem(env) === undefined ? settings(env) : undefined
+    const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
+    const pattern = routePath(c, -1)
+    const route = routes[`${method} ${pattern}`]
+
+    if (route?.socketRefusal !== undefined) {
+      setSocketRefusal(c.req.raw, route.socketRefusal)
+    }
+
+    if (!isRehearsal(c)) {
+      isolate() // The first request sets the isolate's start time.
+      if (authorize !== undefined) {
+        c.set('authorize', (request) => authorize(request, env))
+      }
+    }
+
+    c.set('features', features)
+    c.set('bareEnv', env)
+    c.set('route', route)
+    c.set('fetchSelf', (request) => fetchSelf(request, env, c.executionCtx))
+    c.set('priority', route?.priority ?? DEFAULT_PRIORITIES[method] ?? 'low')
+
+    if (validSettings !== undefined) {
+      c.set('settings', validSettings)
+    }
+
+    return measure(c, pattern, next, validSettings, (meter) => {
+      c.set('meter', meter)
+      c.env = wrapBindings(c.env, meter)
+    })
+  }
+}
+
+/** Returns the middleware that checks the settings, `REQUEST_CHECKS` and the in-flight limit. */
+function checkMiddleware(findProblem: EdgeParts['findProblem']) {
+  return async (c: EdgeContext, next: Next) => {
+    // Clients show the text after the semicolon as the error's hint, in place of their advice to
+    // check the network.
+    const problem = findProblem(c.env)
+    if (problem !== undefined) {
+      return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
+    }
+
+    const refusal = await firstRefusal(REQUEST_CHECKS, (check) => check(c))
+    return refusal ?? shedLoad(c, next)
+  }
+}
+
 /** Lets `waypost/server` and the backend's Durable Object call this edge without a network. */
 function serveLocally(worker: ReturnType<typeof createEdge>): void {
   const context = { waitUntil } as ExecutionContext
@@ -170,6 +193,7 @@ function serveLocally(worker: ReturnType<typeof createEdge>): void {
     markLocal(request, access)
     return worker.fetch(request, env as Env, context)
   }
+
   Reflect.set(globalThis, LOCAL_EDGE, localEdge)
 }
 
@@ -207,21 +231,17 @@ function errorResponse(error: Error, c: EdgeContext): Response {
     return refuse(c, 500, 'misconfigured', error.message)
   }
 
-  return refuse(
-    c,
-    500,
-    'internal',
-    `the edge failed to handle the request; look in its log for request ${c.get('requestId')}`,
-  )
+  const advice = `look in its log for request ${c.get('requestId')}`
+  return refuse(c, 500, 'internal', `the edge failed to handle the request; ${advice}`)
 }
 
 /**
  * Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so the id
  * of an upgrade request appears only in the log.
  */
-function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
+function assignRequestId(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) {
-    return nameHttpRequest(c, next)
+    return assignHttpRequestId(c, next)
   }
 
   if (!isRehearsal(c)) {
@@ -236,21 +256,25 @@ function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> 
  */
 function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string | undefined {
   const table = Object.assign({}, ...features.map((feature) => feature.settings))
-  return memoized(
-    Object.keys(table) as (keyof Env)[],
-    (env: Env) =>
-      problemsIn(table, env as unknown as Record<string, unknown>)[0] ??
-      turnProblem(settings(env)) ??
-      missingBinding(env),
-  )
+  const names = Object.keys(table) as (keyof Env)[]
+
+  return memoized(names, (env: Env) => {
+    const [invalidSetting] = problemsIn(table, env as unknown as Record<string, unknown>)
+    return invalidSetting ?? turnProblem(settings(env)) ?? missingBinding(env)
+  })
 }
 
-function methodsByPath(routes: object): Iterable<[path: string, methods: string]> {
-  const paths = Map.groupBy(Object.keys(routes), (at) => at.split(' ')[1] ?? '')
-  return [...paths].map(([path, all]) => {
-    const has = (method: string) => all.includes(`${method === 'HEAD' ? 'GET' : method} ${path}`)
-    return [path, [...METHODS.filter(has), 'OPTIONS'].join(', ')]
-  })
+/** Returns the value of the `Allow` header for each path. */
+function methodsByPath(routes: object): Map<string, string> {
+  const allowHeaders = new Map<string, string>()
+
+  for (const methodAndPath of Object.keys(routes)) {
+    const [, path = ''] = methodAndPath.split(' ')
+    const isServed = (method: string) => `${method === 'HEAD' ? 'GET' : method} ${path}` in routes
+    allowHeaders.set(path, [...METHODS.filter(isServed), 'OPTIONS'].join(', '))
+  }
+
+  return allowHeaders
 }
 
 /** Checks a request against the declaration of its route. */
@@ -260,19 +284,27 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
     return invalid
   }
 
-  if (101 in route.responses && !(200 in route.responses) && !isUpgrade(c.req.raw)) {
+  const isSocketOnly = 101 in route.responses && !(200 in route.responses)
+  if (isSocketOnly && !isUpgrade(c.req.raw)) {
     return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
       headers: { Upgrade: 'websocket' },
     })
   }
 
-  const network =
-    route.query?.network === networkName
-      ? (c.req.query('network') ?? DEFAULT_NETWORK)
-      : route.network?.(c)
+  const network = requestedNetwork(c, route)
   if (network !== undefined) {
     c.set('network', network)
   }
 
-  return (await checkAccess(c, route)) ?? (await route.authenticate?.(c)) ?? checkBody(c, route)
+  // The body is read only after the caller has been admitted.
+  const refusal = (await checkAccess(c, route)) ?? (await route.authenticate?.(c))
+  return refusal ?? checkBody(c, route)
+}
+
+function requestedNetwork(c: EdgeContext, route: Route): string | undefined {
+  if (route.query?.network === networkName) {
+    return c.req.query('network') ?? DEFAULT_NETWORK
+  }
+
+  return route.network?.(c)
 }

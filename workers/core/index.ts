@@ -34,7 +34,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
     SERVICE_OBJECTS: 'ServiceObject',
   }
 
-  let text: string | undefined
+  let openApiText: string | undefined
   const core: EdgeFeature = {
     name: 'core',
     objects,
@@ -48,8 +48,8 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
           200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }),
         },
         handler: (c) => {
-          text ??= JSON.stringify(openApiDocument([core, ...others]))
-          return c.body(text, 200, OPENAPI_HEADERS)
+          openApiText ??= JSON.stringify(openApiDocument([core, ...others]))
+          return c.body(openApiText, 200, OPENAPI_HEADERS)
         },
       },
       'GET /v1/bootstrap': bootstrapRoute(others),

@@ -5,14 +5,15 @@ import type { EdgeFeature, Route } from './feature.ts'
 import * as s from './schema.ts'
 
 type Json = Readonly<Record<string, unknown>>
-type Codes = Readonly<Record<number, readonly string[]>>
+/** Error codes, keyed by status. */
+type ErrorCodes = Readonly<Record<number, readonly string[]>>
 
 const DESCRIPTION = `The edge of a Waypost network. Pages of any origin may use it (CORS). Every response has an \`X-Request-Id\`. Errors have the body
 \`{ "error": { "code", "message", "retryAfterMs"? } }\`, with \`Retry-After\` if a retry may succeed. Under overload, the edge refuses
 low-priority requests first, with \`overloaded\`. The WebSocket protocol is specified in protocol/core/wire/WIRE.md.`
 
 /** The errors that any route can return. */
-const COMMON_ERRORS: Codes = {
+const COMMON_ERRORS: ErrorCodes = {
   400: ['malformed'],
   403: [
     'host-denied',
@@ -29,18 +30,18 @@ const COMMON_ERRORS: Codes = {
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }
-const SERVER_ERRORS: Codes = { 401: ['not-allowed'], 403: ['not-allowed'] }
-export const ADMIN_ERRORS: Codes = {
+const SERVER_ERRORS: ErrorCodes = { 401: ['not-allowed'], 403: ['not-allowed'] }
+export const ADMIN_ERRORS: ErrorCodes = {
   401: ['admin-missing'],
   403: ['admin-wrong'],
   501: ['admin-off'],
 }
-const PASS_ERRORS: Codes = {
+const PASS_ERRORS: ErrorCodes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],
 }
-const COMPAT_ERRORS: Codes = { 403: ['blacklisted', 'not-allowed'] }
-const NAME_ERRORS: Codes = { 400: ['bad-name'] }
+const COMPAT_ERRORS: ErrorCodes = { 403: ['blacklisted', 'not-allowed'] }
+const NAME_ERRORS: ErrorCodes = { 400: ['bad-name'] }
 
 const SECURITY = {
   pass: {
@@ -82,17 +83,20 @@ const ErrorBody = s.object(
 export function openApiDocument(features: readonly EdgeFeature[], { strict = false } = {}): Json {
   const paths: Record<string, Record<string, Json>> = {}
   for (const { name, routes = {} } of features) {
-    for (const [at, route] of Object.entries(routes)) {
-      const [method = '', pattern = ''] = at.split(' ')
+    for (const [methodAndPath, route] of Object.entries(routes)) {
+      const [method = '', pattern = ''] = methodAndPath.split(' ')
       const path = pattern.replace(/:(\w+)/g, '{$1}')
-      paths[path] = { ...paths[path], [method.toLowerCase()]: operationOf(at, name, route) }
+      paths[path] = {
+        ...paths[path],
+        [method.toLowerCase()]: describeOperation(methodAndPath, name, route),
+      }
     }
   }
 
   const schemas: Record<string, unknown> = {}
 
   /** Moves each schema that has a title into `components`, and leaves a reference in its place. */
-  const refer = (_: string, value: unknown): unknown => {
+  const extractTitled = (_: string, value: unknown): unknown => {
     const { title, ...schema } = (value ?? {}) as {
       title?: unknown
       additionalProperties?: unknown
@@ -102,14 +106,15 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     }
 
     if (typeof title !== 'string') {
-      return value !== null && typeof value === 'object' && !Array.isArray(value) ? schema : value
+      const isObject = value !== null && typeof value === 'object' && !Array.isArray(value)
+      return isObject ? schema : value
     }
 
-    schemas[title] ??= JSON.parse(JSON.stringify(schema, refer))
+    schemas[title] ??= JSON.parse(JSON.stringify(schema, extractTitled))
     return { $ref: `#/components/schemas/${title}` }
   }
 
-  const referred = JSON.parse(JSON.stringify(paths, refer))
+  const pathsWithReferences = JSON.parse(JSON.stringify(paths, extractTitled))
   return {
     openapi: '3.1.0',
     info: {
@@ -120,12 +125,12 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     },
     servers: [{ url: '/', description: 'This edge' }],
     tags: features.map(({ name }) => ({ name })),
-    paths: referred,
+    paths: pathsWithReferences,
     components: { schemas, securitySchemes: SECURITY },
   }
 }
 
-function operationOf(at: string, tag: string, route: Route): Json {
+function describeOperation(methodAndPath: string, tag: string, route: Route): Json {
   const {
     summary,
     description,
@@ -141,35 +146,38 @@ function operationOf(at: string, tag: string, route: Route): Json {
   const { security, errors: accessErrors } = describeAccess(access)
   const parameters = [
     ...Object.entries(path).map(([name, schema]) => ({
-      ...parameterOf(name, schema, 'path'),
+      ...describeParameter(name, schema, 'path'),
       required: true,
     })),
-    ...Object.entries(query).map(([name, schema]) => parameterOf(name, schema, 'query')),
-    ...Object.entries(headers).map(([name, schema]) => parameterOf(name, schema, 'header')),
+    ...Object.entries(query).map(([name, schema]) => describeParameter(name, schema, 'query')),
+    ...Object.entries(headers).map(([name, schema]) => describeParameter(name, schema, 'header')),
   ]
 
-  const codes = [
-    errors,
-    COMMON_ERRORS,
-    'network' in query || 'path' in route ? NAME_ERRORS : {},
-    accessErrors,
-  ]
+  const hasNames = 'network' in query || 'path' in route
+  const codes = [errors, COMMON_ERRORS, hasNames ? NAME_ERRORS : {}, accessErrors]
 
   return {
-    operationId: operationId(at),
+    operationId: operationId(methodAndPath),
     tags: [tag],
     summary,
     ...(description !== undefined && { description }),
     security,
     ...(parameters.length > 0 && { parameters }),
     ...(body !== undefined && {
-      requestBody: { description: body.description, required: true, content: contentOf(body) },
+      requestBody: {
+        description: body.description,
+        required: true,
+        content: describeContent(body),
+      },
     }),
-    responses: responsesOf(responses, codes),
+    responses: describeResponses(responses, codes),
   }
 }
 
-function describeAccess(access: Route['access']): { security: readonly Json[]; errors: Codes } {
+function describeAccess(access: Route['access']): {
+  security: readonly Json[]
+  errors: ErrorCodes
+} {
   if (access === 'public') {
     return { security: [], errors: {} }
   }
@@ -187,60 +195,65 @@ function describeAccess(access: Route['access']): { security: readonly Json[]; e
   }
 
   // An empty security requirement means that the pass is optional.
-  return { security: [{ pass: [] }, ...(access.anonymous ? [{}] : [])], errors: PASS_ERRORS }
+  const security = access.anonymous ? [{ pass: [] }, {}] : [{ pass: [] }]
+  return { security, errors: PASS_ERRORS }
 }
 
 /** Returns `getRoomsRoom` for `GET /v1/rooms/:room`. */
-function operationId(at: string): string {
-  const [method = '', ...words] = at.replace('/v1', '').match(/[A-Za-z]+/g) ?? []
-  return (
-    method.toLowerCase() + words.map((word) => `${word[0]?.toUpperCase()}${word.slice(1)}`).join('')
-  )
+function operationId(methodAndPath: string): string {
+  const [method = '', ...words] = methodAndPath.replace('/v1', '').match(/[A-Za-z]+/g) ?? []
+  const capitalized = words.map((word) => word.charAt(0).toUpperCase() + word.slice(1))
+
+  return method.toLowerCase() + capitalized.join('')
 }
 
-function parameterOf(name: string, { description, ...schema }: s.Schema, where: string): Json {
-  return { name, in: where, ...(description !== undefined && { description }), schema }
+function describeParameter(
+  name: string,
+  { description, ...schema }: s.Schema,
+  location: string,
+): Json {
+  return { name, in: location, ...(description !== undefined && { description }), schema }
 }
 
-function contentOf({ content = {} }: s.Body): Json {
+function describeContent({ content = {} }: s.Body): Json {
   return Object.fromEntries(
     Object.entries(content).map(([type, schema]) => [type, schema === undefined ? {} : { schema }]),
   )
 }
 
-function responsesOf(successes: Route['responses'], errors: readonly Codes[]): Json {
+function describeResponses(successes: Route['responses'], errors: readonly ErrorCodes[]): Json {
   const responses: Record<string, Json> = {}
   for (const [status, success] of Object.entries(successes)) {
-    responses[status] = responseOf(success)
+    responses[status] = describeResponse(success)
   }
 
-  const byStatus = Map.groupBy(
-    errors.flatMap((codes) => Object.entries(codes)),
-    ([status]) => status,
-  )
-  for (const [status, entries] of byStatus) {
-    const codes = [...new Set(entries.flatMap(([, each]) => each))].sort()
-    const these = {
-      type: 'object',
-      properties: { error: { type: 'object', properties: { code: { enum: codes } } } },
-    }
-    const schema: s.Schema = { allOf: [ErrorBody, these] }
-    const success = successes[Number(status)]?.content?.[s.JSON_TYPE]
-    const description = codes.map((code) => `\`${code}\``).join(', ')
-    responses[status] = responseOf(
-      s.json(
-        success === undefined
-          ? description
-          : `${successes[Number(status)]?.description}. Or ${description}`,
-        success === undefined ? schema : { anyOf: [success, schema] },
-      ),
-    )
+  const entries = errors.flatMap((codes) => Object.entries(codes))
+  for (const [status, group] of Map.groupBy(entries, ([status]) => status)) {
+    const codes = new Set(group.flatMap(([, codes]) => codes))
+    responses[status] = describeResponse(errorBody([...codes].sort(), successes[Number(status)]))
   }
 
   return responses
 }
 
-function responseOf(success: s.Body): Json {
+/** A route may use the same status for a body of its own, as /health does with status 503. */
+function errorBody(codes: readonly string[], ownBody: s.Body | undefined): s.Body {
+  const withTheseCodes = {
+    type: 'object',
+    properties: { error: { type: 'object', properties: { code: { enum: codes } } } },
+  }
+  const schema: s.Schema = { allOf: [ErrorBody, withTheseCodes] }
+  const description = codes.map((code) => `\`${code}\``).join(', ')
+
+  const ownSchema = ownBody?.content?.[s.JSON_TYPE]
+  if (ownBody === undefined || ownSchema === undefined) {
+    return s.json(description, schema)
+  }
+
+  return s.json(`${ownBody.description}. Or ${description}`, { anyOf: [ownSchema, schema] })
+}
+
+function describeResponse(success: s.Body): Json {
   const headers = Object.entries(success.headers ?? {}).map(([name, description]) => [
     name,
     { description, schema: { type: 'string' } },
@@ -249,6 +262,6 @@ function responseOf(success: s.Body): Json {
   return {
     description: success.description,
     ...(headers.length > 0 && { headers: Object.fromEntries(headers) }),
-    ...(success.content !== undefined && { content: contentOf(success) }),
+    ...(success.content !== undefined && { content: describeContent(success) }),
   }
 }

@@ -65,8 +65,8 @@ export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
 
 const socketRefusals = new WeakMap<Request, SocketRefusal>()
 
-export function setSocketRefusal(request: Request, how: SocketRefusal): void {
-  socketRefusals.set(request, how)
+export function setSocketRefusal(request: Request, style: SocketRefusal): void {
+  socketRefusals.set(request, style)
 }
 
 export function refuse(
@@ -74,15 +74,12 @@ export function refuse(
   ...[status, code, message, options = {}]: HttpRefusal
 ): Response {
   const { retryAfterMs = 0, headers = {}, detail } = options
-  const how = socketRefusals.get(c.req.raw)
-  if (isUpgrade(c.req.raw) && how !== 'status') {
-    const known = SOCKET_CODES[code] ?? (code in REFUSAL ? (code as RefusalCode) : 'internal')
-    return refuseUpgrade(
-      c.req.raw,
-      known,
-      retryAfterMs,
-      how || AMBIGUOUS.includes(known) ? message : detail,
-    )
+
+  const style = socketRefusals.get(c.req.raw)
+  if (isUpgrade(c.req.raw) && style !== 'status') {
+    const socketCode = toSocketCode(code)
+    const needsMessage = style !== undefined || AMBIGUOUS.includes(socketCode)
+    return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, needsMessage ? message : detail)
   }
 
   countRefusal(code, 'http')
@@ -93,6 +90,15 @@ export function refuse(
 
   const retryAfter = { 'Retry-After': `${Math.ceil(retryAfterMs / 1_000)}` }
   return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
+}
+
+function toSocketCode(code: string): RefusalCode {
+  const equivalent = SOCKET_CODES[code]
+  if (equivalent !== undefined) {
+    return equivalent
+  }
+
+  return code in REFUSAL ? (code as RefusalCode) : 'internal'
 }
 
 /** The options of a refusal with status 401. */
@@ -107,16 +113,17 @@ export function isUpgrade(request: Request): boolean {
   return request.headers.get('Upgrade')?.toLowerCase() === 'websocket'
 }
 
-/**
- * Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside.
- */
-const refusedUpgrades = new WeakMap<
-  Response,
-  { readonly code: RefusalCode; readonly server: WebSocket }
->()
+interface RefusedUpgrade {
+  readonly code: RefusalCode
+  readonly server: WebSocket
+}
+
+/** The responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
+const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
+
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
 export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)?.code
-export const refusedSocketOf = (response: Response) => refusedUpgrades.get(response)?.server
+export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server
 
 /**
  * Accepts the socket, sends the reason, and closes it. The response selects the first offered
@@ -130,19 +137,21 @@ export function refuseUpgrade(
   detail?: string,
 ): Response {
   countRefusal(code, 'socket')
+
   const offered = request.headers.get('Sec-WebSocket-Protocol')?.split(',')[0]?.trim()
   const headers = offered === undefined ? {} : { 'Sec-WebSocket-Protocol': offered }
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()
 
-  const how = socketRefusals.get(request)
-  if (how === undefined) {
+  const style = socketRefusals.get(request)
+  if (style === undefined) {
     server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
-  } else if (typeof how === 'function') {
-    server.send(how(detail === undefined ? code : `${code}: ${detail}`))
+  } else if (typeof style === 'function') {
+    server.send(style(detail === undefined ? code : `${code}: ${detail}`))
   }
 
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
+
   const response = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.set(response, { code, server })
 

@@ -10,23 +10,30 @@ import type { Region } from '../../protocol/core/edge/regions.ts'
 export const cfOf = (request: Request) =>
   (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
 
-const CONTINENTS: Readonly<Record<string, readonly [west: Region, east: Region, from: number]>> = {
-  NA: ['wnam', 'enam', -100],
-  SA: ['sam', 'sam', 0],
-  EU: ['weur', 'eeur', 15],
-  AS: ['me', 'apac', 60],
-  OC: ['oc', 'oc', 0],
-  AF: ['afr', 'afr', 0],
+interface Continent {
+  readonly west: Region
+  readonly east: Region
+  /** The longitude at which the eastern region begins. */
+  readonly boundary: number
+}
+
+/** Keyed by Cloudflare's continent code. */
+const CONTINENTS: Readonly<Record<string, Continent>> = {
+  NA: { west: 'wnam', east: 'enam', boundary: -100 },
+  SA: { west: 'sam', east: 'sam', boundary: 0 },
+  EU: { west: 'weur', east: 'eeur', boundary: 15 },
+  AS: { west: 'me', east: 'apac', boundary: 60 },
+  OC: { west: 'oc', east: 'oc', boundary: 0 },
+  AF: { west: 'afr', east: 'afr', boundary: 0 },
 }
 
 /** Returns '' if the region is unknown. */
 export function regionOf(request: Request): Region | '' {
-  const { continent, longitude } = cfOf(request)
-  const regions = CONTINENTS[String(continent)]
-  if (regions === undefined) {
+  const cf = cfOf(request)
+  const continent = CONTINENTS[String(cf.continent)]
+  if (continent === undefined) {
     return ''
   }
 
-  const [west, east, from] = regions
-  return Number(longitude) >= from ? east : west
+  return Number(cf.longitude) >= continent.boundary ? continent.east : continent.west
 }

@@ -6,7 +6,9 @@ import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { PEER_ID_FORM } from '../../protocol/core/identity/peer-id.ts'
 
+/** The key of a property that never exists at run time, and only carries a schema's type. */
 declare const type: unique symbol
+
 export interface Schema<T = unknown> {
   readonly [keyword: string]: unknown
   readonly [type]?: T
@@ -49,47 +51,58 @@ export function optional<T>(schema: Schema<T>): Schema<T> & { optional: true } {
   return { ...schema, optional: true }
 }
 
-export const nullable = <T>(schema: Schema<T>): Schema<T | null> => {
+export function nullable<T>(schema: Schema<T>): Schema<T | null> {
   const { description, ...rest } = schema
-  return { anyOf: [rest, { type: 'null' }], ...(description !== undefined && { description }) }
+  const anyOf = [rest, { type: 'null' }]
+
+  return description === undefined ? { anyOf } : { anyOf, description }
 }
-export const list = <T>(
+
+export function list<T>(
   items: Schema<T>,
   limits: { readonly minItems?: number; readonly maxItems?: number } = {},
-): Schema<readonly T[]> => ({ type: 'array', items, ...limits })
-export const record = <T>(values: Schema<T>): Schema<Readonly<Record<string, T>>> => ({
-  type: 'object',
-  additionalProperties: values,
-})
-export const anyOf = <S extends readonly Schema[]>(...schemas: S): Schema<TypeOf<S[number]>> => ({
-  anyOf: schemas,
-})
-export const oneOf = <const Word extends string>(words: readonly Word[]): Schema<Word> => ({
-  type: 'string',
-  enum: words,
-})
-export const only = <const Value extends string | true | false>(value: Value): Schema<Value> => ({
-  const: value,
-})
-/**
- * `$comment` describes what the pattern allows. It is used to complete the error message "… must
- * be".
- */
-export const text = (
-  limits: {
-    readonly pattern?: string
-    readonly maxLength?: number
-    readonly $comment?: string
-  } = {},
-): Schema<string> => ({
-  type: 'string',
-  ...limits,
-})
-export const integer = (limits: {
+): Schema<readonly T[]> {
+  return { type: 'array', items, ...limits }
+}
+
+/** An object with any keys, all of whose values match one schema. */
+export function record<T>(values: Schema<T>): Schema<Readonly<Record<string, T>>> {
+  return { type: 'object', additionalProperties: values }
+}
+
+export function anyOf<S extends readonly Schema[]>(...schemas: S): Schema<TypeOf<S[number]>> {
+  return { anyOf: schemas }
+}
+
+export function oneOf<const Word extends string>(words: readonly Word[]): Schema<Word> {
+  return { type: 'string', enum: words }
+}
+
+/** Allows only this one value. */
+export function only<const Value extends string | true | false>(value: Value): Schema<Value> {
+  return { const: value }
+}
+
+interface TextLimits {
+  readonly pattern?: string
+  readonly maxLength?: number
+  /** Describes what the pattern allows. It completes the error message "… must be". */
+  readonly $comment?: string
+}
+
+export function text(limits: TextLimits = {}): Schema<string> {
+  return { type: 'string', ...limits }
+}
+
+interface IntegerLimits {
   readonly minimum: number
   readonly maximum?: number
   readonly default?: number
-}): Schema<number> => ({ type: 'integer', ...limits })
+}
+
+export function integer(limits: IntegerLimits): Schema<number> {
+  return { type: 'integer', ...limits }
+}
 
 export const flag: Schema<boolean> = { type: 'boolean' }
 export const count = integer({ minimum: 0 })
@@ -97,35 +110,44 @@ export const decimal: Schema<number> = { type: 'number', minimum: 0 }
 /** A Unix timestamp or a duration, in milliseconds. */
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
+
 /**
  * A base64url string that encodes exactly `bytes` bytes. The unused bits of the last character must
  * be zero, so that each value has only one encoding.
  */
 export function base64urlOf(bytes: number): Schema<string> {
-  const last = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
+  const fullCharacters = Math.floor((bytes * 4) / 3)
+  const lastCharacter = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
+
   return text({
-    pattern: `^[\\w-]{${Math.floor((bytes * 4) / 3)}}${last}$`,
+    pattern: `^[\\w-]{${fullCharacters}}${lastCharacter}$`,
     $comment: `${bytes} bytes in base64url`,
   })
 }
+
 export const networkName = text({
   pattern: '^[A-Za-z0-9][A-Za-z0-9._~:@-]*$',
   maxLength: NAME_LENGTH_MAX,
   $comment: 'a name of letters, digits and . _ ~ : @ - that begins with a letter or digit',
 })
+
 /** Allows the same names as `isRoomName`. */
 export const roomName = text({
   pattern: '^(?!\\.\\.?$)[^\\p{Cc}\\p{Cs}]+$',
   maxLength: NAME_LENGTH_MAX,
   $comment: 'a name on one line',
 })
+
 export const peerId = described(
   'A PeerId: the multihash of a public key, in base32',
   text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }),
 )
+
 export const priority = oneOf(PRIORITIES)
-export const perPriority = <T>(schema: Schema<T>) =>
-  object({ critical: schema, high: schema, normal: schema, low: schema })
+
+export function perPriority<T>(schema: Schema<T>) {
+  return object({ critical: schema, high: schema, normal: schema, low: schema })
+}
 
 export const JSON_TYPE = 'application/json'
 export const OCTETS = 'application/octet-stream'
@@ -137,13 +159,14 @@ export interface Body {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-export const json = (description: string, schema: Schema): Body => ({
-  description,
-  content: { [JSON_TYPE]: schema },
-})
-export const bytes = (description: string, ...types: readonly string[]): Body => ({
-  description,
-  content: Object.fromEntries(
-    (types.length === 0 ? [OCTETS] : types).map((type) => [type, undefined]),
-  ),
-})
+export function json(description: string, schema: Schema): Body {
+  return { description, content: { [JSON_TYPE]: schema } }
+}
+
+/** A body that has no schema. Its media type is `OCTETS` unless others are given. */
+export function bytes(description: string, ...types: readonly string[]): Body {
+  const mediaTypes = types.length === 0 ? [OCTETS] : types
+  const content = Object.fromEntries(mediaTypes.map((mediaType) => [mediaType, undefined]))
+
+  return { description, content }
+}

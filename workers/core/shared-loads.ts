@@ -21,14 +21,14 @@ export interface Loaded<T> {
   readonly value: T
 }
 
-interface Entry<T> {
+interface Load<T> {
   atMs: number
   /** The result of the load, or undefined while it is in progress. */
   outcome?: { readonly value: T } | { readonly error: unknown }
 }
 
 export class SharedLoads<T> {
-  readonly #entries: BoundedMap<string, Entry<T>>
+  readonly #entries: BoundedMap<string, Load<T>>
   readonly #source: string
 
   /**
@@ -52,7 +52,8 @@ export class SharedLoads<T> {
 
       try {
         const { atMs, value } = await load()
-        Object.assign(entry, { atMs, outcome: { value } })
+        entry.atMs = atMs
+        entry.outcome = { value }
       } catch (error) {
         entry.outcome = { error }
       }

@@ -44,14 +44,14 @@ interface Keywords {
 export function checkParameters(c: EdgeContext, route: Route): Response | undefined {
   const { path = {}, query = {}, headers = {} } = route
   for (const [name, schema] of Object.entries(path)) {
-    const problem = problemOfParameter(schema, [c.req.param(name) ?? ''], name)
+    const problem = findParameterProblem(schema, [c.req.param(name) ?? ''], name)
     if (problem !== undefined) {
       return refuse(c, 400, 'bad-name', problem)
     }
   }
 
   for (const [name, schema] of Object.entries(query)) {
-    const problem = problemOfParameter(schema, c.req.queries(name) ?? [], name)
+    const problem = findParameterProblem(schema, c.req.queries(name) ?? [], name)
     if (problem !== undefined) {
       return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
     }
@@ -59,7 +59,7 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
 
   for (const [name, schema] of Object.entries(headers)) {
     const value = c.req.header(name)
-    const problem = problemOfParameter(schema, value === undefined ? [] : [value], name)
+    const problem = findParameterProblem(schema, value === undefined ? [] : [value], name)
     if (problem !== undefined) {
       return refuse(c, 400, 'malformed', problem)
     }
@@ -90,13 +90,10 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
 
   // Routes that do not declare status 415 accept any content type, so that browsers can call them
   // without a preflight request.
-  if (415 in errors && !types.includes(mediaTypeOf(c))) {
-    return refuse(
-      c,
-      415,
-      'unsupported-media-type',
-      `the Content-Type must be ${types.join(' or ')}`,
-    )
+  const checksMediaType = 415 in errors
+  if (checksMediaType && !types.includes(mediaTypeOf(c))) {
+    const message = `the Content-Type must be ${types.join(' or ')}`
+    return refuse(c, 415, 'unsupported-media-type', message)
   }
 
   const bytes = await readBody(c, bytesMax)
@@ -117,7 +114,7 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
     return refuse(c, 400, 'malformed', 'the body must be JSON')
   }
 
-  const problem = problemOf(schema, c.get('body'), 'body')
+  const problem = findProblem(schema, c.get('body'), 'body')
   return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
 }
 
@@ -127,7 +124,7 @@ export async function readBody(
   bytesMax = REQUEST_BYTES_MAX,
 ): Promise<Uint8Array | Response> {
   const expectedBytes = Number(c.req.header('Content-Length') ?? bytesMax)
-  const arriving = readStream(bodyOf(c.req.raw), bytesMax).catch(
+  const arriving = readStream(openBody(c.req.raw), bytesMax).catch(
     (cause) => new Error(String(cause)),
   )
 
@@ -151,7 +148,7 @@ type WorkerdReader = ReadableStreamBYOBReader & {
  * Returns the request's body. A long one is read in large chunks, because workerd's default reader
  * makes a costly read for every few KiB.
  */
-function bodyOf({ body, headers }: Request): ByteStream | null {
+function openBody({ body, headers }: Request): ByteStream | null {
   const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
 
   // A stream that an application's own Worker has created may not support this kind of reader.
@@ -170,7 +167,7 @@ function bodyOf({ body, headers }: Request): ByteStream | null {
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
 }
 
-function problemOfParameter(
+function findParameterProblem(
   schema: Schema,
   values: readonly string[],
   name: string,
@@ -181,7 +178,7 @@ function problemOfParameter(
   }
 
   if (schema.type === 'array') {
-    return problemOf(schema, values, name)
+    return findProblem(schema, values, name)
   }
 
   // Reject repeated parameters, because parsers disagree about which value to use.
@@ -189,83 +186,86 @@ function problemOfParameter(
     return `${name} must be given only once`
   }
 
-  return problemOf(
-    schema,
-    schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value,
-    name,
-  )
+  const isInteger = schema.type === 'integer' && /^\d+$/.test(value)
+  return findProblem(schema, isInteger ? Number(value) : value, name)
 }
 
 /**
  * Describes the first part of `value` that does not match the schema, or returns undefined if it is
  * valid.
  */
-function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
+function findProblem(schema: Schema, value: unknown, name: string): string | undefined {
   const keywords = schema as Keywords
-  const must = (isValid: boolean, expected: string) =>
-    isValid ? undefined : `${name} must be ${expected}`
-  const words = 'const' in keywords ? [keywords.const] : keywords.enum
-  if (words !== undefined) {
-    return must(words.includes(value), words.join(' or '))
+
+  const allowedValues = 'const' in keywords ? [keywords.const] : keywords.enum
+  if (allowedValues !== undefined) {
+    return allowedValues.includes(value)
+      ? undefined
+      : `${name} must be ${allowedValues.join(' or ')}`
   }
 
   if (keywords.anyOf !== undefined) {
-    const problems = keywords.anyOf.map((each) => problemOf(each, value, name))
+    const problems = keywords.anyOf.map((option) => findProblem(option, value, name))
     return problems.includes(undefined) ? undefined : problems[0]
   }
 
   switch (keywords.type) {
     case 'null':
-      return must(value === null, 'null')
+      return value === null ? undefined : `${name} must be null`
 
     case 'boolean':
-      return must(typeof value === 'boolean', 'true or false')
+      return typeof value === 'boolean' ? undefined : `${name} must be true or false`
 
     case 'integer':
-    case 'number': {
-      const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
-      const isNumber = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
-      const expected = `${type === 'number' ? 'a' : 'a whole'} number from ${minimum} to ${maximum}`
+    case 'number':
+      return findNumberProblem(keywords, value, name)
 
-      return must(isNumber && value >= minimum && value <= maximum, expected)
-    }
-
-    case 'string': {
-      const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
-      if (typeof value !== 'string') {
-        return `${name} must be a string`
-      }
-
-      if (value.length > maxLength) {
-        return `${name} must have at most ${maxLength} characters`
-      }
-
-      if (pattern === undefined) {
-        return undefined
-      }
-
-      return must(
-        new RegExp(pattern, 'u').test(value),
-        $comment ?? `a string that matches ${pattern}`,
-      )
-    }
+    case 'string':
+      return findStringProblem(keywords, value, name)
 
     case 'array':
-      return Array.isArray(value) ? problemOfList(keywords, value, name) : `${name} must be a list`
+      return findListProblem(keywords, value, name)
 
     default:
-      if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-        return `${name} must be an object`
-      }
-      return problemOfObject(keywords, value, name)
+      return findObjectProblem(keywords, value, name)
   }
 }
 
-function problemOfList(
-  keywords: Keywords,
-  values: readonly unknown[],
-  name: string,
-): string | undefined {
+function findNumberProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
+  const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
+
+  const hasRightType = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
+  if (hasRightType && value >= minimum && value <= maximum) {
+    return undefined
+  }
+
+  const expected = type === 'number' ? 'a number' : 'a whole number'
+  return `${name} must be ${expected} from ${minimum} to ${maximum}`
+}
+
+function findStringProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
+  const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
+  if (typeof value !== 'string') {
+    return `${name} must be a string`
+  }
+
+  if (value.length > maxLength) {
+    return `${name} must have at most ${maxLength} characters`
+  }
+
+  if (pattern === undefined || new RegExp(pattern, 'u').test(value)) {
+    return undefined
+  }
+
+  const expected = $comment ?? `a string that matches ${pattern}`
+  return `${name} must be ${expected}`
+}
+
+function findListProblem(keywords: Keywords, values: unknown, name: string): string | undefined {
+  if (!Array.isArray(values)) {
+    return `${name} must be a list`
+  }
+
   const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
   if (values.length < minItems) {
     return `${name} must have at least ${minItems} items`
@@ -275,25 +275,34 @@ function problemOfList(
     return `${name} must have at most ${maxItems} items`
   }
 
-  return values
-    .map((each, index) => items && problemOf(items, each, `${name}[${index}]`))
-    .find(Boolean)
+  for (const [index, item] of values.entries()) {
+    const problem = items && findProblem(items, item, `${name}[${index}]`)
+    if (problem !== undefined) {
+      return problem
+    }
+  }
+
+  return undefined
 }
 
-function problemOfObject(keywords: Keywords, value: object, name: string): string | undefined {
+function findObjectProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
+    return `${name} must be an object`
+  }
+
   const { properties = {}, required = [], additionalProperties } = keywords
   const missing = required.find((field) => !Object.hasOwn(value, field))
   if (missing !== undefined) {
     return `${name} must have the field ${missing}`
   }
 
-  for (const [field, each] of Object.entries(value)) {
+  for (const [field, fieldValue] of Object.entries(value)) {
     const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
     if (schema === false) {
       return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
     }
 
-    const problem = schema && problemOf(schema, each, `${name}.${field}`)
+    const problem = schema && findProblem(schema, fieldValue, `${name}.${field}`)
     if (problem !== undefined) {
       return problem
     }

@@ -75,11 +75,10 @@ async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[
 /** Rejects unless the join reaches the room. */
 async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
   const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
-  const env = {
-    ...SETTINGS,
-    ...Object.fromEntries(bindings.map((name) => [name, OBJECTS])),
-  } as unknown as Env
+  const standIns = Object.fromEntries(bindings.map((name) => [name, OBJECTS]))
+  const env = { ...SETTINGS, ...standIns } as unknown as Env
   const { hash, ring } = await passCheck(env)
+
   const ids = { peer: zeros(32), session: zeros(SESSION_BYTES) }
   const join = {
     kind: 'join',
@@ -90,9 +89,11 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   } as const
 
   const claims = { subject: join.peer, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
-  const offered = joinSubprotocols(join, await mintPass(hash, ring.current, NAME, claims))
+  const pass = await mintPass(hash, ring.current, NAME, claims)
+  const offered = joinSubprotocols(join, pass)
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
   const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
+
   await rehearsePassRequest(new Context<Edge>(request, { env }), features)
 
   const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)

@@ -26,8 +26,8 @@ export interface AttachmentOwner {
 
 /** How the other routes of documents find a document, and check the token against it. */
 interface DocumentAddressing extends Required<Pick<Route, 'access' | 'path' | 'query'>> {
-  objectNameOf(c: EdgeContext): string
-  logOf(c: EdgeContext): AttachmentOwner
+  logObjectName(c: EdgeContext): string
+  getLog(c: EdgeContext): AttachmentOwner
 }
 
 const headers = {
@@ -38,10 +38,10 @@ const headers = {
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
 export function attachmentRoutes(document: DocumentAddressing): Routes {
-  const { objectNameOf, logOf } = document
+  const { logObjectName, getLog } = document
   const { put, get, delete: remove } = ATTACHMENT_ROUTES
 
-  const attachmentOf = (c: EdgeContext) => attachmentAt(c.env, objectNameOf(c), idOf(c))
+  const getAttachment = (c: EdgeContext) => attachmentAt(c.env, logObjectName(c), attachmentId(c))
   const inDocument = (route: Required<Pick<Route, 'path' | 'query'>>) => ({
     access: document.access,
     path: { ...document.path, ...route.path },
@@ -57,18 +57,20 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       errors: { ...put.errors, 403: ['not-allowed'] },
       async handler(c) {
         const refusal =
-          (await refuseUnlessWriter(c, logOf(c))) ??
-          (await putChunk(c, attachmentOf(c), UPLOAD_LIFETIME_MS))
+          (await refuseUnlessWriter(c, getLog(c))) ??
+          (await putChunk(c, getAttachment(c), UPLOAD_LIFETIME_MS))
         if (refusal !== undefined) {
           return refusal
         }
 
+        // Chunk 0 is uploaded last.
         const isComplete = Number(c.req.param('index')) === 0
-        if (isComplete && !(await logOf(c).adoptAttachment(idOf(c)))) {
-          return refuseLostUpload(c)
+        if (!isComplete) {
+          return c.body(null, 204)
         }
 
-        return c.body(null, 204)
+        const isAdopted = await getLog(c).adoptAttachment(attachmentId(c))
+        return isAdopted ? c.body(null, 204) : refuseLostUpload(c)
       },
     },
     'GET /v1/documents/:id/attachments/:attachment/:index': {
@@ -76,8 +78,8 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       ...inDocument(get),
       summary: "Download a chunk of a document's attachment",
       async handler(c) {
-        if (await logOf(c).isReadable()) {
-          return readChunk(c, attachmentOf(c))
+        if (await getLog(c).isReadable()) {
+          return readChunk(c, getAttachment(c))
         }
 
         const advice = 'its attachments are gone too, unless the deletion is undone'
@@ -90,7 +92,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       summary: 'Restore a detached attachment, as a writer',
       headers,
       errors: { 403: ['not-allowed'], 404: ['not-found'] },
-      handler: (c) => restore(c, logOf(c)),
+      handler: (c) => restore(c, getLog(c)),
     },
     'DELETE /v1/documents/:id/attachments/:attachment': {
       ...remove,
@@ -99,12 +101,12 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       headers,
       errors: { 403: ['not-allowed'] },
       async handler(c) {
-        const refusal = await refuseUnlessWriter(c, logOf(c))
+        const refusal = await refuseUnlessWriter(c, getLog(c))
         if (refusal !== undefined) {
           return refusal
         }
 
-        await logOf(c).detachAttachment(idOf(c))
+        await getLog(c).detachAttachment(attachmentId(c))
         return c.body(null, 204)
       },
     },
@@ -119,14 +121,14 @@ async function restore(c: EdgeContext, log: AttachmentOwner): Promise<Response> 
 
   await pay(c, RESTORE_COST)
 
-  if (await log.adoptAttachment(idOf(c))) {
+  if (await log.adoptAttachment(attachmentId(c))) {
     return c.body(null, 204)
   }
 
   return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
 }
 
-function idOf(c: EdgeContext): string {
+function attachmentId(c: EdgeContext): string {
   return c.req.param('attachment') ?? ''
 }
 
@@ -138,10 +140,6 @@ async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
   }
 
   const advice = 'check `document.role`, and whether the token is read-only'
-  return refuse(
-    c,
-    403,
-    'not-allowed',
-    `only a writer can change a document's attachments; ${advice}`,
-  )
+  const message = `only a writer can change a document's attachments; ${advice}`
+  return refuse(c, 403, 'not-allowed', message)
 }

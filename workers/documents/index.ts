@@ -44,7 +44,7 @@ const path = {
 }
 const query = { network: s.networkName }
 const roomOfDocument = s.described("The room's name, if this is a room's document", s.roomName)
-const share = {
+const SHARE_ROUTE = {
   path: { ...path, peer: s.peerId },
   query,
   responses: { 200: s.json('Done', s.object({})) },
@@ -57,24 +57,24 @@ export const documents: EdgeFeature = {
   routes: {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',
-      access: { right: 'join', scope: scopeOf },
+      access: { right: 'join', scope: requiredScope },
       description:
         'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       path,
       query: { ...query, room: roomOfDocument },
       handler: openLog,
-      onDenied: (c) => reportRoomDenial(c, roomOf(c)),
-      objectOf: logOf,
+      onDenied: (c) => reportRoomDenial(c, requestedRoom(c)),
+      objectOf: getLog,
     }),
     ...attachmentRoutes({
-      access: { right: 'join', scope: scopeOf },
+      access: { right: 'join', scope: requiredScope },
       path,
       query: { ...query, room: roomOfDocument },
-      objectNameOf,
-      logOf,
+      logObjectName,
+      getLog,
     }),
     'PUT /v1/documents/:id/shares/:peer': {
-      ...share,
+      ...SHARE_ROUTE,
       summary: "Put a document into a member's list, as an admin of the document",
       access: { right: 'join', scope: async (c) => DOCUMENT_SCOPE + c.req.param('id') },
       body: s.bytes("The document's name, encrypted for the member"),
@@ -83,7 +83,7 @@ export const documents: EdgeFeature = {
       handler: putShare,
     },
     'DELETE /v1/documents/:id/shares/:peer': {
-      ...share,
+      ...SHARE_ROUTE,
       summary: 'Delete a share, as its sender or its recipient',
       access: { right: 'join' },
       handler: deleteShare,
@@ -95,12 +95,14 @@ export const documents: EdgeFeature = {
  * Returns the room whose document the request concerns. Only routes that declare the parameter have
  * validated it, and check the user's access against it.
  */
-export function roomOf(c: EdgeContext): string | undefined {
-  const room = c.get('route')?.query?.room === undefined ? undefined : c.req.query('room')
+export function requestedRoom(c: EdgeContext): string | undefined {
+  const isDeclared = c.get('route')?.query?.room !== undefined
+  const room = isDeclared ? c.req.query('room') : undefined
+
   return room === undefined || isReservedName(room) ? undefined : room
 }
 
-/** The refusal does not wait for the features. */
+/** Tells the features that the caller has been refused a room's document, without waiting. */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
   const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
   if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
@@ -115,7 +117,7 @@ export function reportRoomDenial(c: EdgeContext, room: string | undefined): void
  * The room is part of the object's name, so a room's document cannot be reached with access to
  * another room, or to its id.
  */
-function objectNameOf(c: EdgeContext, id = c.req.param('id'), room = roomOf(c)): string {
+function logObjectName(c: EdgeContext, id = c.req.param('id'), room = requestedRoom(c)): string {
   const name = room === undefined ? id : `${id}/${room}`
   return `${c.get('network')}/${name}`
 }
@@ -126,34 +128,34 @@ export function eraseDocumentAttachment(
   { id, document, room }: AttachmentAddress & { readonly document: string },
 ): Promise<void> {
   const { DOCUMENT_LOGS } = c.env as Bindings
-  return DOCUMENT_LOGS.getByName(objectNameOf(c, document, room)).deleteAttachment(id)
+  return DOCUMENT_LOGS.getByName(logObjectName(c, document, room)).deleteAttachment(id)
 }
 
-function logOf(c: EdgeContext, id?: string): LogStub {
-  return (c.env as Bindings).DOCUMENT_LOGS.getByName(objectNameOf(c, id))
+function getLog(c: EdgeContext, id?: string): LogStub {
+  return (c.env as Bindings).DOCUMENT_LOGS.getByName(logObjectName(c, id))
 }
 
-async function catalogueIdOf(peer: Uint8Array): Promise<string> {
+async function deriveCatalogueId(peer: Uint8Array): Promise<string> {
   return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
 }
 
 /** Every user may open their own catalogue, so it needs no scope. */
-async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
-  const room = roomOf(c)
+async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
+  const room = requestedRoom(c)
   if (room !== undefined) {
     return room
   }
 
-  return c.req.param('id') === (await catalogueIdOf(peer))
-    ? undefined
-    : DOCUMENT_SCOPE + c.req.param('id')
+  const id = c.req.param('id')
+  const isOwnCatalogue = id === (await deriveCatalogueId(peer))
+  return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {
-  const read = (c.req.header('Sec-WebSocket-Protocol') ?? '')
-    .split(',')
-    .map((each) => each.trim())
-    .find((each) => each.startsWith(READ_SUBPROTOCOL_PREFIX))
+  const offered = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
+  const read = offered
+    .map((subprotocol) => subprotocol.trim())
+    .find((subprotocol) => subprotocol.startsWith(READ_SUBPROTOCOL_PREFIX))
   if (read === undefined) {
     return refuseUpgrade(c.req.raw, 'bad-request')
   }
@@ -163,57 +165,50 @@ async function openLog(c: EdgeContext): Promise<Response> {
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
   }
 
-  return logOf(c).fetch(await socketRequest(c, headers))
+  return getLog(c).fetch(await socketRequest(c, headers))
 }
 
 async function putShare(c: EdgeContext): Promise<Response> {
-  const [sender, sealed, peer] = [
-    c.get('userId'),
-    c.get('bytes'),
-    parsePeerId(c.req.param('peer') ?? ''),
-  ]
+  const sender = c.get('userId')
+  const sealed = c.get('bytes')
+  const recipient = parsePeerId(c.req.param('peer') ?? '')
 
   if (sealed.length === 0) {
     return refuse(c, 400, 'malformed', 'the body is empty')
   }
 
-  if (sender === undefined || (c.get('lease')?.denied ?? 0) & DENIED.send) {
-    return refuse(
-      c,
-      403,
-      'not-allowed',
-      'sharing needs a token with a user id and the right to send',
-    )
+  const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
+  if (sender === undefined || !maySend) {
+    const message = 'sharing needs a token with a user id and the right to send'
+    return refuse(c, 403, 'not-allowed', message)
   }
 
-  if (!(await logOf(c).mayShare(c.get('pass').subject, peer))) {
-    return refuse(
-      c,
-      403,
-      'not-allowed',
-      'only an admin can share a document, and only with a member',
-    )
+  const mayShare = await getLog(c).mayShare(c.get('pass').subject, recipient)
+  if (!mayShare) {
+    const message = 'only an admin can share a document, and only with a member'
+    return refuse(c, 403, 'not-allowed', message)
   }
 
-  const inbox = logOf(c, await catalogueIdOf(peer))
-  const document = c.req.param('id') ?? ''
-  if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c))) {
-    return c.json({})
+  const inbox = getLog(c, await deriveCatalogueId(recipient))
+  const share = { document: c.req.param('id') ?? '', sender, sealed, atMs: Date.now() }
+  const isStored = await inbox.putShare(share, await payerOf(c))
+  if (!isStored) {
+    const message = 'this user has too many shared documents that they have not opened'
+    return refuse(c, 409, 'mailbox-full', message)
   }
 
-  return refuse(
-    c,
-    409,
-    'mailbox-full',
-    'this user has too many shared documents that they have not opened',
-  )
+  return c.json({})
 }
 
 async function deleteShare(c: EdgeContext): Promise<Response> {
-  const peer = parsePeerId(c.req.param('peer') ?? '')
-  const sender = equalBytes(peer, c.get('pass').subject) ? true : c.get('userId')
+  const recipient = parsePeerId(c.req.param('peer') ?? '')
+  const isRecipient = equalBytes(recipient, c.get('pass').subject)
+
+  // The recipient deletes the shares of all senders. Anyone else can delete only their own.
+  const sender = isRecipient ? true : c.get('userId')
   if (sender !== undefined) {
-    await logOf(c, await catalogueIdOf(peer)).deleteShares(c.req.param('id') ?? '', sender)
+    const inbox = getLog(c, await deriveCatalogueId(recipient))
+    await inbox.deleteShares(c.req.param('id') ?? '', sender)
   }
 
   return c.json({})

@@ -18,7 +18,7 @@ import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { reportRoomDenial } from '../documents/index.ts'
-import { entryChanged } from '../users/index.ts'
+import { invalidateCachedUser } from '../users/index.ts'
 import { runJob } from './jobs.ts'
 
 /**
@@ -56,6 +56,8 @@ export const roomKeyRoute: Route = {
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
     const end = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
+
+    // One job rotates only a limited number of keys.
     let isDone = false
     while (!isDone) {
       const progress = await runJob(c, 'revokeRoomKeys', { userId, end })
@@ -69,12 +71,8 @@ async function grantKey(c: EdgeContext): Promise<Response> {
   const room = c.req.param('room') ?? ''
   const lease = c.get('lease')
   if (lease === undefined) {
-    return refuse(
-      c,
-      403,
-      'open-edge',
-      'an open edge has no keys, because anyone could ask for them',
-    )
+    const message = 'an open edge has no keys, because anyone could ask for them'
+    return refuse(c, 403, 'open-edge', message)
   }
 
   // Tokens need not list such rooms.
@@ -82,16 +80,19 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
 
+  const maySend = (lease.denied & DENIED.send) === 0
   let key: JobResult<'grantRoomKey'>
   try {
-    key = await requestKey(c, room, lease.denied & DENIED.send ? 'read' : 'write')
+    key = await requestKey(c, room, maySend ? 'write' : 'read')
   } catch (error) {
     return refuseFailure(c, error)
   }
 
-  return (await checkAccessAgain(c, lease.denied)) ?? c.json(key)
+  const refusal = await checkAccessAgain(c, lease.denied)
+  return refusal ?? c.json(key)
 }
 
+/** The backend may answer with a price. In that case we charge the user, and ask again. */
 async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
   const { denied } = c.get('body') as RoomKeyRequest
   const request = { room, userId: c.get('userId'), role, denied }
@@ -117,7 +118,7 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
 async function checkAccessAgain(c: EdgeContext, denied: number): Promise<Response | undefined> {
   const userId = c.get('userId')
   if (userId !== undefined) {
-    entryChanged(c, userId)
+    invalidateCachedUser(c, userId)
   }
 
   const refusal = await checkAccess(c, roomKeyRoute)

@@ -39,6 +39,6 @@ export const userRoutes: Routes = {
 
 async function listUnknown(c: EdgeContext): Promise<Response> {
   const { userIds } = c.get('body') as s.TypeOf<typeof Users>
-  const areEnrolled = await Promise.all(userIds.map((each) => isEnrolled(c, each)))
+  const areEnrolled = await Promise.all(userIds.map((id) => isEnrolled(c, id)))
   return c.json(userIds.filter((_, index) => !areEnrolled[index]))
 }

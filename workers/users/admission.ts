@@ -5,6 +5,7 @@ import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts
 import {
   ENTRY_CACHE_MS,
   isRevoked,
+  mayReplaceIdentity,
   SETTLING_MS,
   type UserEntry,
   type UserStanding,
@@ -16,29 +17,33 @@ import type { HttpRefusal } from '../core/refusal.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
 const ERRORS = {
-  'identity-conflict': [409, 'this user already has another identity'],
-  'identity-foreign': [403, 'this identity belongs to another user'],
-  'identity-replaced': [403, 'this identity has been replaced'],
-  'not-allowed': [403, 'replacing an identity needs a token with `mayReplaceIdentity: true`'],
-  'device-removed': [403, 'this device has been removed'],
-  'too-many-devices': [
-    409,
-    'this user already has the maximum number of devices, and all are online',
-  ],
-  'token-stale': [
-    403,
-    'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',
-  ],
-  'token-expired': [
-    403,
-    'the token was issued before a device was removed or the identity was replaced',
-  ],
+  'identity-conflict': { status: 409, detail: 'this user already has another identity' },
+  'identity-foreign': { status: 403, detail: 'this identity belongs to another user' },
+  'identity-replaced': { status: 403, detail: 'this identity has been replaced' },
+  'not-allowed': {
+    status: 403,
+    detail: 'replacing an identity needs a token with `mayReplaceIdentity: true`',
+  },
+  'device-removed': { status: 403, detail: 'this device has been removed' },
+  'too-many-devices': {
+    status: 409,
+    detail: 'this user already has the maximum number of devices, and all are online',
+  },
+  'token-stale': {
+    status: 403,
+    detail:
+      'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',
+  },
+  'token-expired': {
+    status: 403,
+    detail: 'the token was issued before a device was removed or the identity was replaced',
+  },
 } as const
 
 export type UserRefusal = keyof typeof ERRORS
 
 export function refusalOf(code: UserRefusal): HttpRefusal {
-  const [status, detail] = ERRORS[code]
+  const { status, detail } = ERRORS[code]
   return [status, code, detail, { detail }]
 }
 
@@ -47,7 +52,7 @@ export function shardOf(c: EdgeContext, key: string) {
 }
 
 /** Returns the entry of the user whose current or replaced identity this is. */
-export function ownerOf(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
+export function findOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
   return findOwner(c.env, c.get('network'), id)
 }
 
@@ -56,7 +61,21 @@ export function ownerOf(c: EdgeContext, id: PeerId): Promise<UserEntry | undefin
  * be arbitrarily old.
  */
 export function issuedAtMs(c: EdgeContext): number {
-  return c.get('access')?.issuedAt?.getTime() ?? (accessMode(c) === 'hook' ? Date.now() : 0)
+  const issuedAt = c.get('access')?.issuedAt
+  if (issuedAt) {
+    return issuedAt.getTime()
+  }
+
+  return accessMode(c) === 'hook' ? Date.now() : 0
+}
+
+/** Returns the peer id that the caller's pass proves. */
+export function callerId(c: EdgeContext): PeerId {
+  return peerIdText(c.get('pass').subject)
+}
+
+export function callerMayReplace(c: EdgeContext): boolean {
+  return mayReplaceIdentity(c.get('access') ?? {})
 }
 
 /** An entry with a note takes about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
@@ -64,27 +83,32 @@ const CACHED_MAX = 1_000
 const standings = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
 const owners = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
-function cached<Value>(
+function readCached<Value>(
   c: EdgeContext,
-  copies: SharedLoads<Value>,
+  cache: SharedLoads<Value>,
   key: string,
   load: () => Promise<Value>,
 ) {
-  const loaded = async () => ({ atMs: Date.now(), value: await load() })
-  return copies.get(`${c.get('network')}/${key}`, ENTRY_CACHE_MS, loaded)
+  const loadWithTime = async () => ({ atMs: Date.now(), value: await load() })
+  return cache.get(`${c.get('network')}/${key}`, ENTRY_CACHE_MS, loadWithTime)
 }
 
 /**
  * Applies a change of a user's entry to this isolate at once. Other isolates follow within
  * `ENTRY_CACHE_MS`.
  */
-export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerId[] = []): void {
+export function invalidateCachedUser(
+  c: EdgeContext,
+  userId: string,
+  ids: readonly PeerId[] = [],
+): void {
   standings.delete(`${c.get('network')}/${userId}`)
   for (const id of ids) {
     owners.delete(`${c.get('network')}/${id}`)
   }
 }
 
+/** Refuses a caller whose identity is not that of its user, or whose token has been revoked. */
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,
@@ -100,15 +124,19 @@ export async function admitUser(
   // A device that has just been removed must neither delete anything nor reopen its mailbox.
   const needsFreshCheck = c.req.method === 'DELETE' || c.req.param('id') === id
   if (userId !== undefined && needsFreshCheck) {
-    entryChanged(c, userId)
+    invalidateCachedUser(c, userId)
   }
 
-  const standing =
-    userId === undefined
-      ? undefined
-      : await cached(c, standings, userId, () => shardOf(c, userId).standing(userId))
-  const owner =
-    standing?.entry?.id === id ? standing.entry : await cached(c, owners, id, () => ownerOf(c, id))
+  let standing: UserStanding | undefined
+  if (userId !== undefined) {
+    standing = await readCached(c, standings, userId, () => shardOf(c, userId).standing(userId))
+  }
+
+  // The identity usually belongs to the token's user, which saves a second lookup.
+  let owner = standing?.entry
+  if (owner?.id !== id) {
+    owner = await readCached(c, owners, id, () => findOwnerEntry(c, id))
+  }
 
   if (owner !== undefined && owner.id !== id) {
     return refusalOf('identity-replaced')
@@ -128,6 +156,9 @@ export async function admitUser(
   }
 
   c.set('grant', grant)
-  c.set('mayUseReserve', Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS)
+
+  const isJustReplaced = Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS
+  c.set('mayUseReserve', isJustReplaced)
+
   return undefined
 }

@@ -7,7 +7,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { Unavailable } from '../core/refusal.ts'
-import { entryChanged, shardOf } from './admission.ts'
+import { invalidateCachedUser, shardOf } from './admission.ts'
 
 export interface Revocation {
   readonly userId: string
@@ -61,7 +61,7 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   // A sign-out deletes the device's key, and after a replacement the entry has the new one.
   const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
   await shardOf(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
-  entryChanged(c, userId)
+  invalidateCachedUser(c, userId)
 
   const unreached = await shardOf(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
@@ -80,7 +80,9 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 
 /** Gives a user back what a thief may have used up to prevent the recovery. */
 export async function undoAbuse(c: EdgeContext, userId: string, refill: Refill): Promise<void> {
-  await new Budget(c.env, Date.now).refillReserve(await payerOfUser(c.env, userId), refill)
+  const budget = new Budget(c.env, Date.now)
+  const payer = await payerOfUser(c.env, userId)
+  await budget.refillReserve(payer, refill)
 
   const entry = await shardOf(c, userId).entry(userId)
   if (entry !== undefined) {

@@ -7,7 +7,7 @@
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../protocol/server/jobs.ts'
-import type { Member, MemberHost } from '../../../protocol/server/member.ts'
+import { type HostedMember, type MemberHost, readValue } from '../../../protocol/server/member.ts'
 import {
   type MailSchedule,
   NO_MAIL,
@@ -26,7 +26,7 @@ const SESSION_IDLE_MS = 5_000
 
 const SCHEDULE_KEY = 'mail-schedule'
 
-export class BackendClient implements Member {
+export class BackendClient implements HostedMember {
   readonly #host: MemberHost
   readonly #later: LaterJobs
   readonly #access: MemberAccess
@@ -36,8 +36,8 @@ export class BackendClient implements Member {
     this.#host = host
     this.#later = new LaterJobs(host.store)
 
-    const [stored] = host.store.read(SCHEDULE_KEY, `${SCHEDULE_KEY} `)
-    this.#schedule = stored === undefined ? NO_MAIL : (decodeCbor(stored.bytes)[0] as MailSchedule)
+    const stored = readValue(host.store, SCHEDULE_KEY)
+    this.#schedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
 
     const sessions = new IdlePool<Session>({
       idleMs: SESSION_IDLE_MS,
@@ -58,7 +58,7 @@ export class BackendClient implements Member {
   }
 
   run(bytes: Uint8Array): Promise<Uint8Array> {
-    return this.#do(decodeJob(bytes)).then(encodeResult, encodeFailure)
+    return this.#runJob(decodeJob(bytes)).then(encodeResult, encodeFailure)
   }
 
   async resume(): Promise<void> {
@@ -67,7 +67,7 @@ export class BackendClient implements Member {
       this.#reschedule(scheduleWhileOpen(this.#schedule, wallClockMs()))
     }
 
-    await this.#later.runDue((job) => this.#do(job), logFailure('doing a stored job'))
+    await this.#later.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
 
     if (isMailDue) {
       await this.#access
@@ -78,7 +78,7 @@ export class BackendClient implements Member {
     this.#setAlarm()
   }
 
-  async #do({ name, input }: Job): Promise<unknown> {
+  async #runJob({ name, input }: Job): Promise<unknown> {
     if (!Object.hasOwn(JOBS, name)) {
       throw new WaypostError('version-mismatch', `the edge's backend has no job '${name}'`)
     }

@@ -7,17 +7,17 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { MemberHost } from '../../../protocol/server/member.ts'
+import { type MemberHost, readValue } from '../../../protocol/server/member.ts'
 import { openSuite } from '../../core/internals.ts'
 
 const SECRET_KEY = 'secret'
 
 export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
-  const [stored] = host.store.read(SECRET_KEY, `${SECRET_KEY} `)
-  const offered = toBase64url(stored?.bytes ?? (await newSecret(host)))
-  const kept = await host.safeguard.keepSecret(offered)
+  const stored = readValue(host.store, SECRET_KEY)
+  const offered = toBase64url(stored ?? (await newSecret(host)))
+  const safeguarded = await host.safeguard.keepSecret(offered)
 
-  if (stored !== undefined && kept !== offered) {
+  if (stored !== undefined && safeguarded !== offered) {
     const problem =
       "the backend's keys are not those in the user directory, since only one of them was restored"
     throw new WaypostError('identity-conflict', problem, {
@@ -25,7 +25,7 @@ export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
     })
   }
 
-  const secret = fromBase64url(kept) as Uint8Array
+  const secret = fromBase64url(safeguarded) as Uint8Array
   if (stored === undefined) {
     host.store.write(new Map([[SECRET_KEY, secret]]))
   }

@@ -6,7 +6,7 @@ import { deriveIdentity } from '../../derive-identity.ts'
 import { SEALING_SEED_USE, signSealingKey } from '../../users/index.ts'
 
 /** Resolves to the peer id and the signed public keys that belong to an identity secret. */
-export async function publicIdentityOf(
+export async function derivePublicIdentity(
   secret: string,
   network: string,
 ): Promise<{ id: PeerId; keys: string }> {

@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
-import { roomKeysOf } from './room-key-jobs.ts'
+import { getRoomKeys } from './room-key-jobs.ts'
 
 export async function readDocument(
   member: MemberAccess,
@@ -42,12 +42,13 @@ export function undeleteDocument(
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
+    // If the log can be read, it was either never deleted or has already been succeeded.
     let isTooLate = false
     try {
       isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))
     } catch (error) {
       throwUnlessDeleted(error)
-      await roomKeysOf(member).reopen(room, () => undeleteRoomDocument(waypost, room))
+      await getRoomKeys(member).reopen(room, () => undeleteRoomDocument(waypost, room))
     }
 
     if (isTooLate) {
@@ -63,7 +64,7 @@ export function deleteDocument(
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
   const remove = () => withLog(member, room, (log) => log.delete())
-  return roomKeysOf(member).retire(room, remove).catch(throwUnlessDeleted)
+  return getRoomKeys(member).retire(room, remove).catch(throwUnlessDeleted)
 }
 
 function withLog<Result>(

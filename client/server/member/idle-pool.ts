@@ -1,9 +1,9 @@
 // Shares open resources, such as rooms, between concurrent jobs, and closes each soon after its
 // last use. An object with an open socket is billed, and a room has to put up with one more member.
 
-interface Entry<Resource> {
+interface PoolEntry<Resource> {
   readonly opening: Promise<Resource>
-  users: number
+  useCount: number
   timer?: ReturnType<typeof setTimeout>
 }
 
@@ -19,7 +19,7 @@ export interface PoolOptions<Resource> {
 
 export class IdlePool<Resource> {
   readonly #options: PoolOptions<Resource>
-  readonly #entries = new Map<string, Entry<Resource>>()
+  readonly #entries = new Map<string, PoolEntry<Resource>>()
   readonly #closing = new Map<string, Promise<void>>()
 
   constructor(options: PoolOptions<Resource>) {
@@ -29,7 +29,8 @@ export class IdlePool<Resource> {
   async use<Result>(key: string, work: (resource: Resource) => Promise<Result>): Promise<Result> {
     let entry = this.#acquire(key)
     try {
-      if (!this.#options.isUsable(await entry.opening)) {
+      const resource = await entry.opening
+      if (!this.#options.isUsable(resource)) {
         this.#close(key, entry)
         entry = this.#acquire(key)
       }
@@ -49,10 +50,10 @@ export class IdlePool<Resource> {
     await Promise.all(this.#closing.values())
   }
 
-  #acquire(key: string): Entry<Resource> {
-    const entry = this.#entries.get(key) ?? { opening: this.#open(key), users: 0 }
+  #acquire(key: string): PoolEntry<Resource> {
+    const entry = this.#entries.get(key) ?? { opening: this.#open(key), useCount: 0 }
     this.#entries.set(key, entry)
-    entry.users++
+    entry.useCount++
     clearTimeout(entry.timer)
 
     return entry
@@ -69,14 +70,14 @@ export class IdlePool<Resource> {
     }
   }
 
-  #release(key: string, entry: Entry<Resource>): void {
-    entry.users--
-    if (entry.users === 0 && this.#entries.get(key) === entry) {
+  #release(key: string, entry: PoolEntry<Resource>): void {
+    entry.useCount--
+    if (entry.useCount === 0 && this.#entries.get(key) === entry) {
       entry.timer = setTimeout(() => this.#close(key, entry), this.#options.idleMs)
     }
   }
 
-  #close(key: string, entry: Entry<Resource>): void {
+  #close(key: string, entry: PoolEntry<Resource>): void {
     if (this.#entries.get(key) !== entry) {
       return
     }
@@ -84,10 +85,15 @@ export class IdlePool<Resource> {
     this.#entries.delete(key)
     clearTimeout(entry.timer)
 
-    const closing = entry.opening
+    const closing: Promise<void> = entry.opening
       .then(this.#options.close)
       .catch(this.#options.onCloseFailed)
-      .finally(() => this.#closing.get(key) === closing && this.#closing.delete(key))
+      .finally(() => {
+        if (this.#closing.get(key) === closing) {
+          this.#closing.delete(key)
+        }
+      })
+
     this.#closing.set(key, closing)
   }
 }

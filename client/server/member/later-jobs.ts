@@ -3,7 +3,7 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { Job } from '../../../protocol/server/jobs.ts'
-import type { MemberStore } from '../../../protocol/server/member.ts'
+import { type MemberStore, readValue } from '../../../protocol/server/member.ts'
 import { retryDelayMs } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
 
@@ -33,8 +33,9 @@ export class LaterJobs {
 
   /** There is one entry for each name of a job, which keeps its earliest time. */
   add(job: Job, atMs: number): void {
-    const known = this.#all().find((each) => each.job.name === job.name)
-    this.#write({ job, dueAtMs: Math.min(atMs, known?.dueAtMs ?? atMs), attempts: 0 })
+    const existing = this.#all().find((stored) => stored.job.name === job.name)
+    const dueAtMs = Math.min(atMs, existing?.dueAtMs ?? Infinity)
+    this.#write({ job, dueAtMs, attempts: 0 })
   }
 
   async runDue(run: (job: Job) => Promise<unknown>, onFailure: (error: unknown) => void) {
@@ -51,8 +52,8 @@ export class LaterJobs {
   /** A job that was added again while it ran has to run once more. */
   #deleteUnlessChanged({ name }: Job, expected: Uint8Array): void {
     const key = PREFIX + name
-    const [stored] = this.#store.read(key, `${key} `)
-    if (stored !== undefined && equalBytes(stored.bytes, expected)) {
+    const stored = readValue(this.#store, key)
+    if (stored !== undefined && equalBytes(stored, expected)) {
       this.#store.write(new Map([[key, undefined]]))
     }
   }

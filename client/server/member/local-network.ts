@@ -44,8 +44,13 @@ class LocalSocket {
 
   constructor(upgrade: Promise<Response & { readonly webSocket?: WorkerSocket | null }>) {
     upgrade.then(
-      ({ webSocket, status }) =>
-        webSocket ? this.#adopt(webSocket) : this.#closed(ABNORMAL_CLOSURE, `status ${status}`),
+      ({ webSocket, status }) => {
+        if (webSocket) {
+          this.#adopt(webSocket)
+        } else {
+          this.#closed(ABNORMAL_CLOSURE, `status ${status}`)
+        }
+      },
       (error) => this.#closed(ABNORMAL_CLOSURE, String(error)),
     )
   }
@@ -71,6 +76,7 @@ class LocalSocket {
     socket.addEventListener('error', () => this.#closed(ABNORMAL_CLOSURE, ''))
     socket.accept()
 
+    // The client may have closed this socket while it was connecting.
     if (this.readyState === WebSocket.CLOSED) {
       this.close(CLOSE_NORMAL)
     } else {

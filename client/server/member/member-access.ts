@@ -1,4 +1,4 @@
-// What a job can use.
+// The interface through which a job uses the backend's client, storage and alarm.
 
 import type { Job } from '../../../protocol/server/jobs.ts'
 import type { MemberHost } from '../../../protocol/server/member.ts'

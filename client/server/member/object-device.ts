@@ -82,7 +82,12 @@ class ObjectDatabase implements Database {
     const { promise: released, resolve: release } = Promise.withResolvers<void>()
     const done = earlier.then(() => released)
     this.#locks.set(name, done)
-    void done.then(() => this.#locks.get(name) === done && this.#locks.delete(name))
+
+    void done.then(() => {
+      if (this.#locks.get(name) === done) {
+        this.#locks.delete(name)
+      }
+    })
 
     try {
       await orAborted(earlier, signal)

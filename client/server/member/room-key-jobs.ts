@@ -9,7 +9,7 @@ import { groupSeed, withRoomRoster } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
 import { RoomKeys } from './room-keys.ts'
 
-export const roomKeysOf = oncePer(
+export const getRoomKeys = oncePer(
   (member: MemberAccess) =>
     new RoomKeys({
       store: member.host.store,
@@ -24,17 +24,17 @@ export const roomKeysOf = oncePer(
 )
 
 export function grantRoomKey(member: MemberAccess, request: JobInput<'grantRoomKey'>) {
-  return roomKeysOf(member).grant(request)
+  return getRoomKeys(member).grant(request)
 }
 
 export function revokeRoomKeys(member: MemberAccess, input: JobInput<'revokeRoomKeys'>) {
-  return roomKeysOf(member).revoke(input.userId, input.end)
+  return getRoomKeys(member).revoke(input.userId, input.end)
 }
 
 export function withdrawRoomKey(member: MemberAccess, input: JobInput<'withdrawRoomKey'>) {
-  return roomKeysOf(member).withdraw(input.userId, input.room)
+  return getRoomKeys(member).withdraw(input.userId, input.room)
 }
 
 export function rotateRoomKeys(member: MemberAccess) {
-  return roomKeysOf(member).rotateDue()
+  return getRoomKeys(member).rotateDue()
 }

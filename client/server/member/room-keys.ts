@@ -11,6 +11,7 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
+import type { RoomKeyName } from '../../../protocol/documents/room-key.ts'
 import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
 import {
   type AccessChange,
@@ -20,9 +21,9 @@ import {
   grantWaitMs,
   isObsolete,
   type KeyHolder,
-  owesRotation,
+  mustPayForRotation,
 } from '../../../protocol/server/key-holders.ts'
-import type { MemberStore, Safeguard } from '../../../protocol/server/member.ts'
+import { type MemberStore, readValue, type Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 
 /** Each rotation holds a roster in memory, and a socket. */
@@ -57,6 +58,7 @@ interface HolderRow extends KeyHolder {
   readonly room: string
 }
 
+/** A rotation that is due at `atMs`. */
 interface Intent {
   readonly room: string
   readonly atMs: number
@@ -79,13 +81,14 @@ const SWEEP = 'room-keys/sweep'
 const HOLDERS = 'room-keys/holders/'
 const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
+
 const intentKey = (room: string) => INTENTS + room
 const roomKey = (room: string) => ROOMS + room
 // As JSON, no user's folder is the beginning of another's.
 const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
 const holderKey = (userId: string, room: string) => holderFolder(userId) + room
 // '0' is the character after '/'.
-const endOf = (folder: string) => `${folder.slice(0, -1)}0`
+const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
 const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
 
 export class RoomKeys {
@@ -99,7 +102,7 @@ export class RoomKeys {
 
   grant(request: JobInput<'grantRoomKey'>): Promise<JobResult<'grantRoomKey'>> {
     const { room, userId, role, denied, isPaid } = request
-    return this.#inTurn(room, async () => {
+    return this.#runExclusively(room, async () => {
       await this.#checkRecords()
 
       if (!isPaid && this.#get(roomKey(room)) === undefined) {
@@ -116,30 +119,27 @@ export class RoomKeys {
       const name = { generation: epoch.generation, role }
 
       if (userId !== undefined) {
-        const key = holderKey(userId, room)
-        const before = this.#get<HolderRow>(key)
-        if (!isPaid && owesRotation(before, epoch.generation)) {
+        const holder = this.#get<HolderRow>(holderKey(userId, room))
+        if (!isPaid && mustPayForRotation(holder, epoch.generation)) {
           return { due: 'rotation' }
         }
 
-        const holder = afterGrant(before, name)
-        if (holder !== before) {
-          const changes: Changes = before === undefined ? this.#sweepHolders() : new Map()
-          this.#ports.store.write(changes.set(key, encodeRow({ ...holder, room })))
-        }
+        this.#recordGrant(userId, room, holder, name)
       }
 
-      return { ...name, id: epoch.id, seed: toBase64url(await this.#ports.seedOf(epoch, role)) }
+      const seed = await this.#ports.seedOf(epoch, role)
+      return { ...name, id: epoch.id, seed: toBase64url(seed) }
     })
   }
 
   /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
   async revoke(userId: string, end: AccessEnd): Promise<{ readonly isDone: boolean }> {
     await this.#checkRecords()
-    const doubtful = this.#list<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
-    const held = this.#recordChange(userId, end)
 
-    const rooms = [...new Set([...held, ...doubtful.map(({ room }) => room)])]
+    const uncertain = this.#list<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
+    const dueRooms = this.#recordChange(userId, end)
+    const rooms = [...new Set([...dueRooms, ...uncertain.map(({ room }) => room)])]
+
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
@@ -151,7 +151,7 @@ export class RoomKeys {
 
   /** Makes each later grant read the roster, until the document is back or has a successor. */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
-    return this.#inTurn(room, async () => {
+    return this.#runExclusively(room, async () => {
       const known = this.#get<RoomRow>(roomKey(room))
       if (known !== undefined) {
         this.#ports.store.write(new Map([[roomKey(room), encodeRow({ ...known, roles: [] })]]))
@@ -163,9 +163,9 @@ export class RoomKeys {
 
   /** A deleted document cannot be rotated, so that is made up for once it is back. */
   reopen(room: string, undelete: () => Promise<void>): Promise<void> {
-    return this.#inTurn(room, async () => {
+    return this.#runExclusively(room, async () => {
       const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
-      this.#watch([intent])
+      this.#scheduleWakeUp([intent])
       this.#ports.store.write(new Map([[intentKey(room), encodeRow(intent)]]))
 
       await undelete()
@@ -176,7 +176,7 @@ export class RoomKeys {
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
     const intents = this.#list<Intent>(INTENTS)
-    this.#watch(intents)
+    this.#scheduleWakeUp(intents)
 
     const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
     await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
@@ -204,8 +204,10 @@ export class RoomKeys {
     }))
 
     const changes = new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
-    this.#watch(intents)
-    store.write(changes.set(COMPLETENESS, encodeRow({ restoreId })))
+    changes.set(COMPLETENESS, encodeRow({ restoreId }))
+
+    this.#scheduleWakeUp(intents)
+    store.write(changes)
   }
 
   #checkRate(userId: string, room: string): void {
@@ -215,6 +217,22 @@ export class RoomKeys {
       const message = "this user has caused too many rotations of the room's key"
       throw new WaypostError('rate-limited', message, { retryAfterMs })
     }
+  }
+
+  #recordGrant(
+    userId: string,
+    room: string,
+    before: HolderRow | undefined,
+    name: RoomKeyName,
+  ): void {
+    const holder = afterGrant(before, name)
+    if (holder === before) {
+      return
+    }
+
+    const changes: Changes = before === undefined ? this.#sweepHolders() : new Map()
+    changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
+    this.#ports.store.write(changes)
   }
 
   /** Stores an intent for each room whose key the user must lose, and returns those due now. */
@@ -239,7 +257,7 @@ export class RoomKeys {
       }
     }
 
-    this.#watch(intents)
+    this.#scheduleWakeUp(intents)
 
     if (changes.size > 0) {
       this.#ports.store.write(changes)
@@ -261,7 +279,7 @@ export class RoomKeys {
   #sweepHolders(): Changes {
     const { store, nowMs } = this.#ports
     const { fromKey } = this.#get<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
-    const entries = store.read(fromKey, endOf(HOLDERS), SWEPT_PER_HOLDER + 1)
+    const entries = store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
 
     const changes: Changes = new Map()
     for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
@@ -273,10 +291,15 @@ export class RoomKeys {
     }
 
     const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
-    return nextKey === fromKey ? changes : changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
+    if (nextKey !== fromKey) {
+      changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
+    }
+
+    return changes
   }
 
-  #watch(intents: readonly Intent[]): void {
+  /** Sets the alarm for the earliest intent. One that is due now gets an alarm for its retry. */
+  #scheduleWakeUp(intents: readonly Intent[]): void {
     const nowMs = this.#ports.nowMs()
     const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
     if (times.length > 0) {
@@ -303,7 +326,7 @@ export class RoomKeys {
   }
 
   #rotateIfDue(room: string): Promise<void> {
-    return this.#inTurn(room, async () => {
+    return this.#runExclusively(room, async () => {
       if (!this.#isDue(room)) {
         return
       }
@@ -370,7 +393,8 @@ export class RoomKeys {
     })
   }
 
-  async #inTurn<Result>(room: string, task: () => Promise<Result>): Promise<Result> {
+  /** Runs the tasks of one room one after another. */
+  async #runExclusively<Result>(room: string, task: () => Promise<Result>): Promise<Result> {
     const result = (this.#lastTasks.get(room) ?? Promise.resolve()).then(task, task)
     this.#lastTasks.set(room, result)
 
@@ -384,8 +408,8 @@ export class RoomKeys {
   }
 
   #get<Row>(key: string): Row | undefined {
-    const [first] = this.#ports.store.read(key, `${key} `, 1)
-    return first?.key === key ? (decodeCbor(first.bytes)[0] as Row) : undefined
+    const bytes = readValue(this.#ports.store, key)
+    return bytes && (decodeCbor(bytes)[0] as Row)
   }
 
   #list<Row>(folder: string): Row[] {
@@ -393,6 +417,6 @@ export class RoomKeys {
   }
 
   #entriesIn(folder: string) {
-    return this.#ports.store.read(folder, endOf(folder))
+    return this.#ports.store.read(folder, folderEnd(folder))
   }
 }

@@ -5,18 +5,18 @@ import { enrolFromSecrets } from '../enrolment.ts'
 import { Transport } from '../transport.ts'
 import type { MemberAccess } from './member-access.ts'
 
-const edgeOf = ({ host }: MemberAccess) => new Transport(host.env, { network: host.network })
+const connectToEdge = ({ host }: MemberAccess) => new Transport(host.env, { network: host.network })
 
 export function findUnknownUsers(
   member: MemberAccess,
   { userIds }: JobInput<'findUnknownUsers'>,
 ): Promise<string[]> {
-  return edgeOf(member).call('users/unknown', { userIds })
+  return connectToEdge(member).call('users/unknown', { userIds })
 }
 
 export function enrolUsers(
   member: MemberAccess,
   input: JobInput<'enrolUsers'>,
 ): Promise<undefined> {
-  return enrolFromSecrets(edgeOf(member), input)
+  return enrolFromSecrets(connectToEdge(member), input)
 }

@@ -28,11 +28,10 @@ import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
+import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
 import {
   ABNORMAL_CLOSURE,
-  type AcceptResult,
   type Closure,
-  SocketObject,
   type SocketSettings,
   type Upgrade,
 } from '../../core/sockets.ts'

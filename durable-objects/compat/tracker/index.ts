@@ -14,12 +14,8 @@ import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compa
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
-import {
-  type AcceptResult,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
 
 /**
  * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm

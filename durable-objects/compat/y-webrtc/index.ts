@@ -10,12 +10,8 @@ import {
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import {
-  type AcceptResult,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
 
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'

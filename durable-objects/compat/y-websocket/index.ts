@@ -21,12 +21,8 @@ import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/m
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import {
-  type AcceptResult,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 

@@ -20,6 +20,12 @@ import { entries } from './schema.ts'
  */
 const COMPARED_MAX = 20
 
+type NewEntry = Parameters<AuditService['record']>[0]
+
+function serializeContent({ action, address, details }: NewEntry): string {
+  return JSON.stringify([action, address, details])
+}
+
 export class AuditLog implements AuditService {
   readonly #tables: Tables
 
@@ -27,23 +33,25 @@ export class AuditLog implements AuditService {
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
-  record(entry: Parameters<AuditService['record']>[0], isRead: boolean): number {
+  record(entry: NewEntry, isRead: boolean): number {
     const db = this.#tables.write()
     const nowMs = Date.now()
     const newest = db.select().from(entries).orderBy(desc(entries.atMs)).limit(COMPARED_MAX).all()
-    const contentOf = ({ action, address, details }: typeof entry) =>
-      JSON.stringify([action, address, details])
-    const earlier = newest.find(
-      (each) => each.atMs > nowMs - AUDIT_READS_EVERY_MS && contentOf(each) === contentOf(entry),
-    )
-    if (isRead && earlier !== undefined) {
-      return earlier.atMs
+
+    // A read that repeats a recent entry is not recorded again.
+    const content = serializeContent(entry)
+    const recent = newest.filter(({ atMs }) => atMs > nowMs - AUDIT_READS_EVERY_MS)
+    const duplicate = recent.find((stored) => serializeContent(stored) === content)
+    if (isRead && duplicate !== undefined) {
+      return duplicate.atMs
     }
 
+    // The time is the primary key, so each entry must be later than the one before.
     const atMs = Math.max(nowMs, (newest[0]?.atMs ?? 0) + 1)
     db.insert(entries)
       .values({ ...entry, atMs })
       .run()
+
     db.delete(entries)
       .where(lt(entries.atMs, nowMs - AUDIT_RETENTION_MS))
       .run()

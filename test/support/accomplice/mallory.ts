@@ -31,7 +31,7 @@ class Leg {
   readonly connection: number
   readonly pc = new RTCPeerConnection()
   readonly channels: readonly RTCDataChannel[]
-  offered: number | undefined
+  offerRound: number | undefined
   #candidates: string[] = []
 
   constructor(
@@ -63,12 +63,12 @@ class Leg {
     })
   }
 
-  async described(type: 'offer' | 'answer', sdp: string): Promise<void> {
+  async setRemoteDescription(type: 'offer' | 'answer', sdp: string): Promise<void> {
     await this.pc.setRemoteDescription({ type, sdp })
-    await this.candidates([])
+    await this.addCandidates([])
   }
 
-  async candidates(candidates: readonly string[]): Promise<void> {
+  async addCandidates(candidates: readonly string[]): Promise<void> {
     this.#candidates.push(...candidates)
 
     if (this.pc.remoteDescription === null) {
@@ -81,7 +81,7 @@ class Leg {
   }
 
   /** Returns a description with all ICE candidates. */
-  async describe(type: 'offer' | 'answer'): Promise<string> {
+  async createDescription(type: 'offer' | 'answer'): Promise<string> {
     const gathered = new Promise<void>((resolve) => {
       this.pc.onicegatheringstatechange = () => {
         if (this.pc.iceGatheringState === 'complete') {
@@ -90,9 +90,9 @@ class Leg {
       }
     })
 
-    await this.pc.setLocalDescription(
-      await (type === 'offer' ? this.pc.createOffer() : this.pc.createAnswer()),
-    )
+    const description =
+      type === 'offer' ? await this.pc.createOffer() : await this.pc.createAnswer()
+    await this.pc.setLocalDescription(description)
 
     if (this.pc.iceGatheringState !== 'complete') {
       await gathered
@@ -110,37 +110,39 @@ class Mallory {
   constructor(edge: WebSocket) {
     this.#edge = edge
     edge.onmessage = ({ data }: MessageEvent<string>) =>
-      void this.#diverted(JSON.parse(data) as Diverted)
+      void this.#onSignal(JSON.parse(data) as Diverted)
   }
 
-  async #diverted({ from, to, frame }: Diverted): Promise<void> {
+  async #onSignal({ from, to, frame }: Diverted): Promise<void> {
     const leg = this.#legs.get(from)
     switch (frame.kind) {
       case 'offer':
-        if (leg?.connection === frame.connection && leg.offered === frame.round) {
+        if (leg?.connection === frame.connection && leg.offerRound === frame.round) {
           return
         }
-        return this.#offered(from, to, frame)
+        return this.#onOffer(from, to, frame)
       case 'answer':
         if (leg?.connection !== frame.connection || leg.pc.signalingState !== 'have-local-offer') {
           return
         }
-        return leg.described('answer', frame.sdp)
+        return leg.setRemoteDescription('answer', frame.sdp)
       case 'candidates':
-        return leg?.connection === frame.connection ? leg.candidates(frame.candidates) : undefined
+        return leg?.connection === frame.connection
+          ? leg.addCandidates(frame.candidates)
+          : undefined
       case 'decline':
         return
     }
   }
 
-  async #offered(from: string, to: string, offer: Description): Promise<void> {
+  async #onOffer(from: string, to: string, offer: Description): Promise<void> {
     const leg = this.#newLeg(from, to, offer.connection)
-    leg.offered = offer.round
+    leg.offerRound = offer.round
 
     const { connection, round } = offer
-    await leg.described('offer', offer.sdp)
+    await leg.setRemoteDescription('offer', offer.sdp)
 
-    const sdp = await leg.describe('answer')
+    const sdp = await leg.createDescription('answer')
     this.#send({ from: to, to: from, frame: { kind: 'answer', connection, round, sdp } })
     await new Promise((resolve) => setTimeout(resolve, WAIT_MS))
 
@@ -151,7 +153,7 @@ class Mallory {
   }
 
   async #offer(to: string, as: string, connection: number): Promise<void> {
-    const sdp = await this.#newLeg(to, as, connection).describe('offer')
+    const sdp = await this.#newLeg(to, as, connection).createDescription('offer')
     this.#send({ from: as, to, frame: { kind: 'offer', connection, round: 1, sdp } })
   }
 

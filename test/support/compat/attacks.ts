@@ -32,10 +32,8 @@ class Conversation {
   }
 
   static async start(wire: CompatWire, port: number): Promise<Conversation> {
-    const [alice, bob] = [
-      await openClient(wire, port, ['alice', 'honest']),
-      await openClient(wire, port, ['bob', 'honest']),
-    ]
+    const alice = await openClient(wire, port, ['alice', 'honest'])
+    const bob = await openClient(wire, port, ['bob', 'honest'])
 
     // Order is not guaranteed across connections, so the first message may overtake Bob's greeting.
     while (!bob.texts.some((text) => text.includes('hello'))) {
@@ -52,14 +50,20 @@ class Conversation {
    */
   async step(): Promise<void> {
     const text = `message ${++this.sent};`
-    const isAlice = this.sent % 2 === 1
-    const [from, to] = isAlice ? this.#sockets : ([this.#sockets[1], this.#sockets[0]] as const)
-    from.texts.length = to.texts.length = 0
-    from.send(
-      this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text),
-    )
+    const [alice, bob] = this.#sockets
+    const turn =
+      this.sent % 2 === 1
+        ? { from: alice, to: bob, sender: 'alice', recipient: 'bob' }
+        : { from: bob, to: alice, sender: 'bob', recipient: 'alice' }
+    const { from, to, sender, recipient } = turn
 
-    if (!(await Promise.race([arrives(to, text), setTimeout(20_000, false, { ref: false })]))) {
+    from.texts.length = 0
+    to.texts.length = 0
+    from.send(this.#wire.message(sender, recipient, 'honest', text))
+
+    const timeout = setTimeout(20_000, false, { ref: false })
+    const hasArrived = await Promise.race([waitForText(to, text), timeout])
+    if (!hasArrived) {
       throw new Error(
         `honest ${text} was lost. Close reasons: ${from.closeReason}, ${to.closeReason}`,
       )
@@ -98,13 +102,15 @@ function hostileFrame(samples: readonly object[], random: () => number): Uint8Ar
   }
 
   const keys: string[] = []
-  JSON.stringify(sample, (key, value) => keys.push(key) && value)
+  JSON.stringify(sample, (key, value) => {
+    keys.push(key)
+    return value
+  })
 
+  // The first key is that of the root, which is empty.
   const chosen = pick(keys.slice(1))
-  return JSON.stringify(sample, (key, value) => (key === chosen ? HOLE : value)).replaceAll(
-    `"${HOLE}"`,
-    pick(ODD_VALUES),
-  )
+  const withHole = JSON.stringify(sample, (key, value) => (key === chosen ? HOLE : value))
+  return withHole.replaceAll(`"${HOLE}"`, pick(ODD_VALUES))
 }
 
 /**
@@ -133,7 +139,7 @@ export async function hostileFrames(
         budget -= frame.length + 3_000
 
         // The echo shows that the edge has read the frame, and has not closed the socket.
-        if (await survives(wire, socket, ++sent, name)) {
+        if (await isEchoed(wire, socket, ++sent, name)) {
           continue
         }
 
@@ -146,14 +152,15 @@ export async function hostileFrames(
   }
 
   const talk = async () => {
-    for (; sent < frames; await setTimeout(100)) {
+    while (sent < frames) {
       await honest.step()
+      await setTimeout(100)
     }
   }
 
   await Promise.all([
     talk(),
-    ...Array.from({ length: ATTACKERS }, (_, at) => attacker(`mallory${at}`)),
+    ...Array.from({ length: ATTACKERS }, (_, index) => attacker(`mallory${index}`)),
   ])
   await honest.step()
   honest.end()
@@ -171,26 +178,27 @@ export async function hostileFrames(
   }
 }
 
-function survives(
+function isEchoed(
   wire: CompatWire,
   socket: RawSocket,
   number: number,
   name: string,
 ): Promise<boolean> {
   const text = `echo ${number};`
-  socket.texts.length = socket.messages.length = 0
+  socket.texts.length = 0
+  socket.messages.length = 0
 
   for (const frame of wire.echo(name, text)) {
     socket.send(frame)
   }
 
-  return arrives(socket, text)
+  return waitForText(socket, text)
 }
 
 /** Resolves to false if the socket closes first. */
-function arrives(socket: RawSocket, text: string): Promise<boolean> {
+function waitForText(socket: RawSocket, text: string): Promise<boolean> {
   return socket
-    .until(() => socket.texts.some((each) => each.includes(text)))
+    .until(() => socket.texts.some((received) => received.includes(text)))
     .then(
       () => true,
       () => false,
@@ -209,31 +217,31 @@ export async function slowReaders(
   const honest = await Conversation.start(wire, edge.port)
   const readers: RawSocket[] = []
 
-  for (let at = 0; at < count; at++) {
-    const reader = await openClient(wire, edge.port, [`slow${at}`, `slow${at}`])
-    await survives(wire, reader, at, `slow${at}`)
+  for (let index = 0; index < count; index++) {
+    const reader = await openClient(wire, edge.port, [`slow${index}`, `slow${index}`])
+    await isEchoed(wire, reader, index, `slow${index}`)
     reader.stopsReading()
     readers.push(reader)
   }
 
   const beforeKb = residentKilobytes(edge.pid)
   for (let round = 0; round < 6; round++) {
-    for (let at = 0; at < count; at++) {
+    for (let index = 0; index < count; index++) {
       // Each sender stays within its burst limit.
-      const name = `sender${round}x${at}`
-      const sender = await openClient(wire, edge.port, [name, `slow${at}`])
+      const name = `sender${round}x${index}`
+      const sender = await openClient(wire, edge.port, [name, `slow${index}`])
 
       for (let i = 0; i < 25; i++) {
-        sender.send(wire.message(name, `slow${at}`, `slow${at}`, 'x'.repeat(60_000)))
+        sender.send(wire.message(name, `slow${index}`, `slow${index}`, 'x'.repeat(60_000)))
       }
 
-      await survives(wire, sender, round, name)
+      await isEchoed(wire, sender, round, name)
       sender.destroy()
 
       // The reader must keep sending, or the edge would close its socket for being idle rather than
       // for reading slowly.
-      for (const frame of wire.echo(`slow${at}`, 'echo')) {
-        readers[at]?.send(frame)
+      for (const frame of wire.echo(`slow${index}`, 'echo')) {
+        readers[index]?.send(frame)
       }
 
       await honest.step()
@@ -244,12 +252,12 @@ export async function slowReaders(
   honest.end()
 
   const faults: string[] = []
-  for (const [at, reader] of readers.entries()) {
+  for (const [index, reader] of readers.entries()) {
     reader.readsAgain()
 
     // Echoes are dropped as well until the reader has caught up.
     while (!reader.closed && !reader.texts.some((text) => text.includes('echo end'))) {
-      for (const frame of wire.echo(`slow${at}`, 'echo end')) {
+      for (const frame of wire.echo(`slow${index}`, 'echo end')) {
         reader.send(frame)
       }
 

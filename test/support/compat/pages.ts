@@ -120,21 +120,23 @@ class Rounds {
       this.#sent = []
     }
 
-    for (const [at, page] of pages.slice(0, this.#isBroadcast ? 1 : undefined).entries()) {
-      const text = `${round}, from page ${at}`
-      this.#sent.push({ page, text, address: await page.evaluate((own) => app.say(own), text) })
+    const senders = this.#isBroadcast ? pages.slice(0, 1) : pages
+    for (const [index, page] of senders.entries()) {
+      const text = `${round}, from page ${index}`
+      const address = await page.evaluate((own) => app.say(own), text)
+      this.#sent.push({ page, text, address })
     }
 
-    const ofOthers = (page: Page) => this.#sent.filter((sent) => sent.page !== page)
+    const sentByOthers = (page: Page) => this.#sent.filter((sent) => sent.page !== page)
     for (const page of pages) {
       await page.evaluate(
         (all) => app.listen?.(all),
-        ofOthers(page).map(({ address }) => address),
+        sentByOthers(page).map(({ address }) => address),
       )
     }
 
     for (const page of pages) {
-      const texts = ofOthers(page).map(({ text }) => text)
+      const texts = sentByOthers(page).map(({ text }) => text)
       const options = { timeout: ROUND_TIMEOUT_MS, polling: 200 }
       await page.waitForFunction(
         (all) => all.every((text) => app.received.has(text)),

@@ -50,6 +50,12 @@ async function open(
   return { send: (frame: Uint8Array | string) => socket.send(frame), closed }
 }
 
+/** Opens a socket, and resolves to the reason with which the edge refuses or closes it. */
+async function closeReason(...args: Parameters<typeof open>): Promise<string> {
+  const client = await open(...args)
+  return client.closed
+}
+
 export async function later<Result>(ms: number, run: () => Promise<Result>): Promise<Result> {
   const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + ms)
   return run().finally(() => clock.mockRestore())
@@ -65,7 +71,7 @@ function testRefusals(route: CompatRoute): void {
 
   it(`${name}: is refused unless FEATURES lists it`, () =>
     deployedWith({ FEATURES: '' }, async () => {
-      expect(await (await open(route)).closed).toContain(`${name} is disabled; add FEATURES`)
+      expect(await closeReason(route)).toContain(`${name} is disabled; add FEATURES`)
     }))
 
   it(`${name}: refuses a page whose origin is not in ORIGINS`, () =>
@@ -81,7 +87,7 @@ function testRefusals(route: CompatRoute): void {
       const before = await accepted()
       const address = { 'CF-Connecting-IP': '203.0.113.1' }
       await open(route, undefined, address)
-      expect(await (await open(route, undefined, address)).closed).toContain('edge-busy')
+      expect(await closeReason(route, undefined, address)).toContain('edge-busy')
       expect(await accepted()).toBe(before + 1)
     }))
 
@@ -108,11 +114,11 @@ function testRefusals(route: CompatRoute): void {
 
 function testTokens(route: CompatRoute): void {
   const { name, room, frame } = route
-  const tokenOf = (access: object) => createToken(TOKEN_SECRET, { rooms: [room], ...access })
+  const signToken = (access: object) => createToken(TOKEN_SECRET, { rooms: [room], ...access })
 
   if (route.ownToken === undefined) {
     it(`${name}: an open edge refuses a client with a token`, async () => {
-      const client = await open(route, await tokenOf({}))
+      const client = await open(route, await signToken({}))
       expect(await client.closed).toContain('the edge is open to everyone')
     })
   }
@@ -121,13 +127,16 @@ function testTokens(route: CompatRoute): void {
     deployedWith({ TOKEN_SECRET }, async () => {
       for (const token of [
         'forged',
-        await tokenOf({ rooms: ['other'] }),
-        await tokenOf({ rights: ['join'] }),
+        await signToken({ rooms: ['other'] }),
+        await signToken({ rights: ['join'] }),
       ]) {
-        expect(await (await open(route, token)).closed).toContain('not-allowed')
+        expect(await closeReason(route, token)).toContain('not-allowed')
       }
 
-      const client = await open(route, await tokenOf({ expiresAt: new Date(Date.now() + 60_000) }))
+      const client = await open(
+        route,
+        await signToken({ expiresAt: new Date(Date.now() + 60_000) }),
+      )
       await later(61_000, async () => {
         client.send(frame)
         expect(await client.closed).toBe('lease-ended')
@@ -137,14 +146,14 @@ function testTokens(route: CompatRoute): void {
   it(`${name}: closes a blacklisted user's socket, and refuses the user's next connection`, () =>
     administered(
       async () => {
-        const token = await tokenOf({ userId: 'mallory' })
+        const token = await signToken({ userId: 'mallory' })
         const client = await open(route, token)
         const listing = await asAdmin('POST', '/network/blacklist', {
           compatUser: 'mallory',
           reason: 'admin',
         })
         expect(listing.status).toBe(201)
-        expect(await (await open(route, token)).closed).toContain('blacklisted')
+        expect(await closeReason(route, token)).toContain('blacklisted')
         await later(600_000, async () => {
           client.send(frame)
           expect(await client.closed).toBe('blacklisted')

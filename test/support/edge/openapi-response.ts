@@ -7,14 +7,14 @@ import { withCore } from '../../../workers/core/index.ts'
 import { openApiDocument } from '../../../workers/core/openapi.ts'
 import * as features from '../../../workers/features.ts'
 
-interface Described {
+interface Operation {
   readonly responses: Readonly<
     Record<string, { readonly content?: Readonly<Record<string, { readonly schema?: object }>> }>
   >
 }
 
 const document = openApiDocument(withCore(features), { strict: true }) as unknown as {
-  readonly paths: Readonly<Record<string, Readonly<Record<string, Described>>>>
+  readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
   readonly components: object
 }
 
@@ -30,19 +30,19 @@ const UNDESCRIBED = new Set(['not-found', 'method-not-allowed'])
 export function expectDescribed(
   method: string,
   path: string,
-  answer: Response,
+  response: Response,
   text: string,
 ): void {
   const operation = PATTERNS.find(({ form }) => form.test(path))?.methods[method.toLowerCase()]
-  const type = answer.headers.get('Content-Type')?.split(';')[0] ?? ''
-  const summary = `${method} ${path} → ${answer.status} ${type}`
+  const type = response.headers.get('Content-Type')?.split(';')[0] ?? ''
+  const summary = `${method} ${path} → ${response.status} ${type}`
   const body: unknown = type === 'application/json' && text !== '' ? JSON.parse(text) : undefined
   const code = (body as { error?: { code?: string } } | undefined)?.error?.code ?? ''
   if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) {
     return
   }
 
-  const described = operation?.responses[answer.status]
+  const described = operation?.responses[response.status]
   if (described === undefined) {
     throw new Error(
       `${summary} is not described in the OpenAPI document${code === '' ? '' : `: ${code}`}`,
@@ -67,7 +67,7 @@ export function expectDescribed(
     return
   }
 
-  const { valid, errors } = validatorOf(schema).validate(body)
+  const { valid, errors } = getValidator(schema).validate(body)
   if (!valid) {
     throw new Error(`${summary}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
   }
@@ -75,21 +75,26 @@ export function expectDescribed(
 
 /** Like fetch, but validates the response against the OpenAPI document. */
 export async function fetchDescribed(address: string, init: RequestInit = {}): Promise<Response> {
-  const answer = await exports.default.fetch(address, init as never)
-  if (answer.status !== 101) {
-    expectDescribed(init.method ?? 'GET', new URL(address).pathname, answer, await textOf(answer))
+  const response = await exports.default.fetch(address, init as never)
+  if (response.status !== 101) {
+    expectDescribed(
+      init.method ?? 'GET',
+      new URL(address).pathname,
+      response,
+      await readText(response),
+    )
   }
 
-  return answer
+  return response
 }
 
 /** Returns no text for event streams, because they stay open for minutes. */
-async function textOf(answer: Response): Promise<string> {
-  const type = answer.headers.get('Content-Type') ?? ''
-  return type.startsWith('text/event-stream') ? '' : answer.clone().text()
+async function readText(response: Response): Promise<string> {
+  const type = response.headers.get('Content-Type') ?? ''
+  return type.startsWith('text/event-stream') ? '' : response.clone().text()
 }
 
-function validatorOf(schema: object): Validator {
+function getValidator(schema: object): Validator {
   let validator = validators.get(schema)
   if (validator === undefined) {
     validator = new Validator({ ...schema, components: document.components } as never, '2020-12')

@@ -85,11 +85,11 @@ export class RoomSocket {
    */
   bytesRead = 0
   /** Set when the roster view rejects a frame. The next call that waits throws this error. */
-  #wrong: unknown
+  #rosterError: unknown
   readonly #socket: WebSocket
-  #read = 0
-  #echoes = 0
-  #echoed = 0
+  #nextIndex = 0
+  #echoesSent = 0
+  #echoesReceived = 0
   #waiting: (() => void)[] = []
 
   constructor(socket: WebSocket, join: Pick<JoinFrame, 'peer' | 'session'>) {
@@ -98,11 +98,11 @@ export class RoomSocket {
     this.secret = join.session
     socket.addEventListener('message', ({ data }) => {
       this.#onMessage(data)
-      this.#changed()
+      this.#wakeWaiters()
     })
     socket.addEventListener('close', ({ code, reason, wasClean }) => {
       this.closed = { code, reason, wasClean }
-      this.#changed()
+      this.#wakeWaiters()
     })
 
     // By default, the standard API returns Blobs. The Workers types do not declare this property
@@ -161,8 +161,8 @@ export class RoomSocket {
    */
   async next<Kind extends FrameKind>(kind: Kind): Promise<Extract<Frame, { kind: Kind }>> {
     for (;;) {
-      while (this.#read < this.frames.length) {
-        const frame = this.frames[this.#read++] as Frame
+      while (this.#nextIndex < this.frames.length) {
+        const frame = this.frames[this.#nextIndex++] as Frame
         if (frame.kind === kind) {
           return frame as Extract<Frame, { kind: Kind }>
         }
@@ -172,7 +172,7 @@ export class RoomSocket {
         throw new Error(`the socket closed (${this.closed.reason}) before a ${kind} frame arrived`)
       }
 
-      await this.#change()
+      await this.#waitForChange()
     }
   }
 
@@ -183,13 +183,13 @@ export class RoomSocket {
         return text
       }
 
-      await this.#change()
+      await this.#waitForChange()
     }
   }
 
   async closing(): Promise<CloseSeen> {
     while (this.closed === undefined) {
-      await this.#change()
+      await this.#waitForChange()
     }
 
     return this.closed
@@ -220,11 +220,11 @@ export class RoomSocket {
       throw new Error('settled() was called before the room welcomed this member')
     }
 
-    const wanted = ++this.#echoes
+    const wanted = ++this.#echoesSent
     this.send({ kind: 'relay', address, payload: Uint8Array.from([...ECHO, ...utf8(`${wanted}`)]) })
 
-    while (this.#echoed < wanted && this.closed === undefined) {
-      await this.#change()
+    while (this.#echoesReceived < wanted && this.closed === undefined) {
+      await this.#waitForChange()
     }
   }
 
@@ -275,17 +275,17 @@ export class RoomSocket {
         this.view.receive(frame)
 
         if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO)) {
-          this.#echoed++
+          this.#echoesReceived++
         } else {
           this.frames.push(frame)
         }
       }
     } catch (error) {
-      this.#wrong = error
+      this.#rosterError = error
     }
   }
 
-  #changed(): void {
+  #wakeWaiters(): void {
     const waiting = this.#waiting
     this.#waiting = []
 
@@ -294,15 +294,15 @@ export class RoomSocket {
     }
   }
 
-  async #change(): Promise<void> {
-    if (this.#wrong !== undefined) {
-      throw this.#wrong
+  async #waitForChange(): Promise<void> {
+    if (this.#rosterError !== undefined) {
+      throw this.#rosterError
     }
 
     await new Promise<void>((resolve) => this.#waiting.push(resolve))
 
-    if (this.#wrong !== undefined) {
-      throw this.#wrong
+    if (this.#rosterError !== undefined) {
+      throw this.#rosterError
     }
   }
 }

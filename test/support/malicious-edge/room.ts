@@ -28,23 +28,23 @@ interface Tap {
   /** The member as the honest room lists it, after it has joined. */
   self: RosterMember
   /** A relayed frame that is held back until the next frame has overtaken it. */
-  overtaken: Frame | undefined
+  delayed: Frame | undefined
 }
 
 export class MaliciousRoom extends SignalingRoom {
   readonly #taps = new Set<Tap>()
-  readonly #lies = new Map<string, string>()
+  readonly #falseIds = new Map<string, string>()
   #order: Order = { do: 'nothing' }
   #accomplice: WebSocket | undefined
 
   override fetch(request: Request): Response | Promise<Response> {
     const { pathname, searchParams } = new URL(request.url)
     if (pathname === ACCOMPLICE_PATH) {
-      return this.#conspire()
+      return this.#acceptAccomplice()
     }
 
     if (pathname === ORDERS_PATH) {
-      this.#obey(JSON.parse(searchParams.get('order') ?? '') as Order)
+      this.#applyOrder(JSON.parse(searchParams.get('order') ?? '') as Order)
       return new Response(null, { status: 204 })
     }
 
@@ -78,11 +78,11 @@ export class MaliciousRoom extends SignalingRoom {
         credentials: join.stay?.credentials.slice() ?? new Uint8Array(),
         metadata: metadata.slice(),
       },
-      overtaken: undefined,
+      delayed: undefined,
     }
 
     this.#taps.add(tap)
-    const inside = this.#enter(tap, request)
+    const inside = this.#joinHonestRoom(tap, request)
     outside.binaryType = 'arraybuffer'
     outside.accept()
     outside.addEventListener(
@@ -96,7 +96,7 @@ export class MaliciousRoom extends SignalingRoom {
     })
   }
 
-  async #enter(tap: Tap, request: Request): Promise<WebSocket> {
+  async #joinHonestRoom(tap: Tap, request: Request): Promise<WebSocket> {
     const { ROOMS } = this.env as unknown as Env
     const { webSocket } = await ROOMS.getByName(`${HONEST}${this.ctx.id.name}`).fetch(request)
     if (webSocket === null) {
@@ -110,7 +110,7 @@ export class MaliciousRoom extends SignalingRoom {
         tap.outside.send(data)
       } else {
         for (const frame of framesOf(new Uint8Array(data as ArrayBuffer))) {
-          this.#carry(decode(frame), tap)
+          this.#deliver(decode(frame), tap)
         }
       }
     })
@@ -119,7 +119,7 @@ export class MaliciousRoom extends SignalingRoom {
     return webSocket
   }
 
-  #carry(frame: Frame, to: Tap): void {
+  #deliver(frame: Frame, to: Tap): void {
     switch (frame.kind) {
       case 'welcome': {
         const { address, joinPosition, connectedAtMs } = frame
@@ -138,7 +138,7 @@ export class MaliciousRoom extends SignalingRoom {
         return sendTo(to, { ...frame, member: this.#renamed(frame.member) })
 
       case 'signal': {
-        const from = this.#at(frame.address)
+        const from = this.#peerAtAddress(frame.address)
         if (this.#order.do !== 'divert' || from === undefined) {
           return sendTo(to, frame)
         }
@@ -170,19 +170,19 @@ export class MaliciousRoom extends SignalingRoom {
         return sendTo(to, frame)
 
       case 'swap': {
-        const { overtaken } = to
-        to.overtaken = overtaken === undefined ? frame : undefined
+        const { delayed } = to
+        to.delayed = delayed === undefined ? frame : undefined
 
-        if (overtaken === undefined) {
+        if (delayed === undefined) {
           return
         }
 
         sendTo(to, frame)
-        return sendTo(to, overtaken)
+        return sendTo(to, delayed)
       }
 
       case 'misdeliver': {
-        const other = this.#of(order.to)
+        const other = this.#findTap(order.to)
         if (to.peer === order.for && other !== undefined) {
           sendTo(other, frame)
         }
@@ -196,53 +196,58 @@ export class MaliciousRoom extends SignalingRoom {
   }
 
   #renamed(member: RosterMember): RosterMember {
-    const lie = this.#lies.get(peerIdText(member.peer))
-    return lie === undefined ? member : { ...member, peer: parsePeerId(lie) }
+    const falseId = this.#falseIds.get(peerIdText(member.peer))
+    return falseId === undefined ? member : { ...member, peer: parsePeerId(falseId) }
   }
 
-  #obey(order: Order): void {
+  #applyOrder(order: Order): void {
     const before = this.#order
     this.#order = order
 
     for (const tap of this.#taps) {
-      if (tap.overtaken !== undefined) {
-        sendTo(tap, tap.overtaken)
+      if (tap.delayed !== undefined) {
+        sendTo(tap, tap.delayed)
       }
 
-      tap.overtaken = undefined
+      tap.delayed = undefined
     }
 
     if (before.do === 'restart') {
-      this.#restart(before, true)
+      this.#announceSession(before, 'real')
     }
 
     if (order.do === 'restart') {
-      this.#restart(order, false)
+      this.#announceSession(order, 'false')
     }
 
     if (order.do === 'rename') {
-      this.#lies.set(order.who, order.as)
+      this.#falseIds.set(order.who, order.as)
     }
   }
 
-  #restart({ who, recipient }: Extract<Order, { do: 'restart' }>, honestly: boolean): void {
-    const of = this.#of(who)
-    const to = this.#of(recipient)
-    if (of === undefined || to === undefined) {
+  /** Announces a member again, with its real session or with one that we make up. */
+  #announceSession(
+    { who, recipient }: Extract<Order, { do: 'restart' }>,
+    kind: 'real' | 'false',
+  ): void {
+    const announced = this.#findTap(who)
+    const to = this.#findTap(recipient)
+    if (announced === undefined || to === undefined) {
       return
     }
 
-    const session = honestly ? of.self.session : crypto.getRandomValues(new Uint8Array(16))
-    sendTo(to, { kind: 'joined', member: { ...of.self, session }, hello: new Uint8Array() })
+    const { self } = announced
+    const session = kind === 'real' ? self.session : crypto.getRandomValues(new Uint8Array(16))
+    sendTo(to, { kind: 'joined', member: { ...self, session }, hello: new Uint8Array() })
   }
 
-  #conspire(): Response {
+  #acceptAccomplice(): Response {
     const { 0: client, 1: server } = new WebSocketPair()
     server.accept()
     server.addEventListener('message', ({ data }) => {
       const { from, to, frame } = JSON.parse(data as string) as Diverted
-      const address = this.#of(from)?.self.address
-      const tap = this.#of(to)
+      const address = this.#findTap(from)?.self.address
+      const tap = this.#findTap(to)
       if (address !== undefined && tap !== undefined) {
         sendTo(tap, { kind: 'signal', address, payload: encode(frame) })
       }
@@ -252,11 +257,11 @@ export class MaliciousRoom extends SignalingRoom {
     return new Response(null, { status: 101, webSocket: client })
   }
 
-  #of(peer: string): Tap | undefined {
+  #findTap(peer: string): Tap | undefined {
     return [...this.#taps].findLast((tap) => tap.peer === peer)
   }
 
-  #at(address: number): string | undefined {
+  #peerAtAddress(address: number): string | undefined {
     return [...this.#taps].findLast((tap) => tap.self.address === address)?.peer
   }
 }
@@ -270,9 +275,9 @@ function sendTo(to: Tap, frame: Frame): void {
 }
 
 function close(socket: WebSocket, code: number, reason: string): void {
-  const sendable = code === 1000 || (code >= 3000 && code <= 4999)
+  const isSendable = code === 1000 || (code >= 3000 && code <= 4999)
   try {
-    socket.close(sendable ? code : 1000, reason)
+    socket.close(isSendable ? code : 1000, reason)
   } catch {
     // The socket was already closed.
   }

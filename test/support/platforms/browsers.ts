@@ -61,7 +61,7 @@ export async function launch(name: BrowserName): Promise<Browser> {
  * Connects to the DevTools protocol or to WebDriver BiDi, which frame their commands in the same
  * way.
  */
-async function commandsTo(url: string, program: Program) {
+async function connectToDebugger(url: string, program: Program) {
   const socket = new WebSocket(url)
   const ended = program.ended.then((ending) => ({ error: ending }))
   const waiting = new Map<number, (answer: object) => void>()
@@ -98,7 +98,7 @@ interface Evaluation {
   readonly exceptionDetails?: object
 }
 
-function textOf({ result, exceptionDetails }: Evaluation): string {
+function unwrapEvaluation({ result, exceptionDetails }: Evaluation): string {
   if (result === undefined || exceptionDetails) {
     throw new Error(JSON.stringify(exceptionDetails))
   }
@@ -132,7 +132,7 @@ const startChromium: Start = async (path, home, stack) => {
   const address = await program.waitFor(
     (output) => /DevTools listening on (\S+)\s/.exec(output)?.[1],
   )
-  const send = await commandsTo(address, program)
+  const send = await connectToDebugger(address, program)
   const { product } = await send<{ product: string }>('Browser.getVersion')
 
   return {
@@ -149,7 +149,7 @@ const startChromium: Start = async (path, home, stack) => {
       return {
         run: (expression) =>
           send<Evaluation>('Runtime.evaluate', { expression, awaitPromise: true }, sessionId).then(
-            textOf,
+            unwrapEvaluation,
           ),
         close: () => send('Target.closeTarget', target),
         setFrozen: (isFrozen) =>
@@ -195,7 +195,7 @@ const startFirefox: Start = async (path, home, stack) => {
   const address = await program.waitFor(
     (output) => /WebDriver BiDi listening on (\S+)\s/.exec(output)?.[1],
   )
-  const send = await commandsTo(`${address}/session`, program)
+  const send = await connectToDebugger(`${address}/session`, program)
   const session = await send<{ capabilities: { browserVersion: string } }>('session.new', {
     capabilities: {},
   })
@@ -212,7 +212,7 @@ const startFirefox: Start = async (path, home, stack) => {
             expression,
             target: { context },
             awaitPromise: true,
-          }).then(textOf),
+          }).then(unwrapEvaluation),
         close: () => send('browsingContext.close', { context }),
       }
     },

@@ -137,8 +137,11 @@ export class Program implements AsyncDisposable {
   async waitFor<Value>(
     probe: (output: string) => Value | undefined | Promise<Value | undefined>,
   ): Promise<Value> {
-    for (const endMs = Date.now() + START_TIMEOUT_MS; Date.now() < endMs; ) {
-      const value = await (async () => probe(this.#output))().catch(() => undefined)
+    const tryProbe = async () => probe(this.#output)
+    const endMs = Date.now() + START_TIMEOUT_MS
+
+    while (Date.now() < endMs) {
+      const value = await tryProbe().catch(() => undefined)
       if (value !== undefined) {
         return value
       }

@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { homeIn, Program, type RuntimeName, requireProgram } from './programs.ts'
-import { reporting, resultOf } from './tab.ts'
+import { parseReport, reporting } from './tab.ts'
 
 export interface RuntimeProcess extends AsyncDisposable {
   /** Evaluates an expression, and resolves to its awaited value. The value travels as JSON. */
@@ -16,7 +16,7 @@ export interface RuntimeProcess extends AsyncDisposable {
 
 const ARGUMENTS = { Node: [], Bun: ['--no-install'], Deno: ['run', '--allow-all', '--no-lock'] }
 
-const launcherOf = (entry: string) => `import { createInterface } from 'node:readline'
+const launcherScript = (entry: string) => `import { createInterface } from 'node:readline'
 import './${basename(entry)}'
 createInterface({ input: process.stdin }).on('close', () => process.exit()).on('line', async (line) => {
   const [id, expression] = JSON.parse(line)
@@ -38,7 +38,7 @@ export async function startRuntime(
   home: string,
 ): Promise<RuntimeProcess> {
   const launcher = join(dirname(entry), `launch-${crypto.randomUUID()}.mjs`)
-  writeFileSync(launcher, launcherOf(entry))
+  writeFileSync(launcher, launcherScript(entry))
 
   const env = { ...homeIn(home), DENO_NO_UPDATE_CHECK: '1', DO_NOT_TRACK: '1', NO_COLOR: '1' }
   const program = new Program(
@@ -64,10 +64,9 @@ export async function startRuntime(
     async evaluate(expression) {
       const id = crypto.randomUUID()
       stdin!.write(`${JSON.stringify([id, reporting(expression)])}\n`)
-      return resultOf(
-        name,
-        await Promise.race([new Promise<string>((resolve) => waiting.set(id, resolve)), ended]),
-      )
+
+      const reported = new Promise<string>((resolve) => waiting.set(id, resolve))
+      return parseReport(name, await Promise.race([reported, ended]))
     },
     suspend: () => program.suspend(),
     [Symbol.asyncDispose]: () => program[Symbol.asyncDispose](),

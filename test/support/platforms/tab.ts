@@ -30,7 +30,7 @@ export const reporting = (expression: string) =>
     (error) => JSON.stringify({ error: [error, error?.code, error?.cause, error?.stack].filter(Boolean).join('\\n') }))`
 
 /** Returns the value of an expression that was wrapped by `reporting`, or throws its error. */
-export function resultOf<Value>(platform: string, report: string): Value {
+export function parseReport<Value>(platform: string, report: string): Value {
   const { value, error } = JSON.parse(report)
   if (error !== undefined) {
     throw new Error(`${platform}: ${error}`)
@@ -53,7 +53,7 @@ export class Tab {
    * JSON.
    */
   async evaluate<Value = unknown>(expression: string): Promise<Value> {
-    return resultOf(this.#browser, await this.#driver.run(reporting(expression)))
+    return parseReport(this.#browser, await this.#driver.run(reporting(expression)))
   }
 
   /** Follows a link. Like `reload` and `back`, it resolves when the new page has loaded. */
@@ -97,7 +97,9 @@ export class Tab {
   /** Waits until the page that the tab is loading has run its scripts. */
   async loaded(): Promise<void> {
     let cause: unknown
-    for (const endMs = Date.now() + NAVIGATION_TIMEOUT_MS; Date.now() < endMs; await sleep(50)) {
+    const endMs = Date.now() + NAVIGATION_TIMEOUT_MS
+
+    while (Date.now() < endMs) {
       // A script that meets the navigation fails, or gets no answer because its page has been put
       // into the cache.
       const hasLoaded = this.evaluate(
@@ -111,6 +113,8 @@ export class Tab {
       } catch (error) {
         cause = error
       }
+
+      await sleep(50)
     }
 
     throw new Error(`${this.#browser} did not finish loading a page`, { cause })

@@ -18,7 +18,7 @@ import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
-import { localAccessOf } from './local-requests.ts'
+import { getLocalAccess } from './local-requests.ts'
 import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
@@ -61,7 +61,7 @@ export function splitCredentials(credentials: string): {
  * Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's
  * pass must be checked first.
  */
-export async function leaseFor(
+export async function grantLease(
   c: EdgeContext,
   subject: Uint8Array,
   token: string | undefined,
@@ -73,15 +73,18 @@ export async function leaseFor(
   }
 
   const peer = peerIdText(subject)
-  const need = needOf(c.get('network'), right, room)
-  const access = await allowedAccess(c, peer, token, need)
+  const need = requiredAccess(c.get('network'), right, room)
+  const access = await decideAccess(c, peer, token, need)
   if (typeof access === 'string') {
     return access
   }
 
   c.set('userId', access.userId)
-  const validForMs =
-    c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
+
+  // A hook may change its answer at any time, so only a token's expiry can extend the lease.
+  const hasHook = c.get('authorize') !== undefined
+  const expiresAtMs = access.expiresAt?.getTime() ?? 0
+  const validForMs = hasHook ? 0 : expiresAtMs - Date.now()
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
 
   return leaseOf(peer, access, lifetimeMs, need)
@@ -91,26 +94,29 @@ export async function leaseFor(
  * Authorizes a request on a closed edge. Resolves to the user's access if that access covers
  * `need`, or to the reason for the refusal if it does not.
  */
-export async function allowedAccess(
+export async function decideAccess(
   c: EdgeContext,
   peer: string,
   token: string | undefined,
   need: AccessNeed,
 ): Promise<Access | string> {
-  const local = localAccessOf(c.req.raw)
+  const local = getLocalAccess(c.req.raw)
   if (local !== undefined) {
     c.set('access', local)
     return local
   }
 
-  const signed = needsToken(c)
-    ? (c.get('signed') ?? (await verifyToken(token, c.get('settings'))))
-    : undefined
+  let signed: Access | string | undefined
+  if (needsToken(c)) {
+    signed = c.get('signed') ?? (await verifyToken(token, c.get('settings')))
+  }
+
   if (typeof signed === 'string') {
     return signed
   }
 
   c.set('signed', signed)
+
   const authorize = c.get('authorize')
   const { network, room, document } = need
   const question = { peer, network, room, document, token, access: signed, request: c.req.raw }
@@ -140,15 +146,17 @@ export async function allowedAccess(
  * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs
  * access to that document, group rooms need the right `join`, and other internal rooms need `dht`.
  */
-function needOf(network: string, right: Right | undefined, room?: string): AccessNeed {
+function requiredAccess(network: string, right: Right | undefined, room?: string): AccessNeed {
   const document = documentOf(room)
   if (document !== undefined || room?.startsWith(GROUP_PREFIX)) {
     return { network, document, right: 'join' }
   }
 
-  return room !== undefined && isReservedName(room)
-    ? { network, right: 'dht' }
-    : { network, room, right }
+  if (room !== undefined && isReservedName(room)) {
+    return { network, right: 'dht' }
+  }
+
+  return { network, room, right }
 }
 
 /**
@@ -157,7 +165,7 @@ function needOf(network: string, right: Right | undefined, room?: string): Acces
  */
 export function leaseRoute(
   socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
-  objectOf: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
+  findObject: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
 ): Route {
   return {
     ...socket,
@@ -175,8 +183,13 @@ export function leaseRoute(
     },
     async handler(c) {
       const lease = c.get('lease')
-      const object = lease && (await objectOf(c))
-      if (lease && object && !(await object.renewLease(c.req.query('lease') ?? '', lease))) {
+      const object = lease && (await findObject(c))
+      if (lease === undefined || object === undefined) {
+        return c.body(null, 204)
+      }
+
+      const isValid = await object.renewLease(c.req.query('lease') ?? '', lease)
+      if (!isValid) {
         return refuse(c, 403, 'token-expired', 'the token has been revoked')
       }
 

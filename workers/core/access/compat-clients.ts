@@ -11,7 +11,7 @@ import { admitPeer, type CompatAccess, checkGrantedAccess, type EdgeContext } fr
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
-import { accessMode, allowedAccess, OPEN_EDGE } from './authorization.ts'
+import { accessMode, decideAccess, OPEN_EDGE } from './authorization.ts'
 
 /** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
@@ -32,13 +32,14 @@ export async function admitCompatClient(
   }
 
   const room = compatRoom(c)
-  const access = isOpen ? undefined : await accessOf(c, room)
+  const access = isOpen ? undefined : await decideRoomAccess(c, room)
   if (typeof access === 'string') {
     return [403, 'not-allowed', `${access} (room ${room})`]
   }
 
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
+
   const revoked = user && (await checkGrantedAccess(c, user))
   if (revoked !== undefined) {
     return revoked
@@ -55,8 +56,8 @@ export async function admitCompatClient(
     return refusal
   }
 
-  const untilMs =
-    access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
+  const expiresAtMs = access?.expiresAt?.getTime() ?? Infinity
+  const untilMs = access && Math.min(expiresAtMs, Date.now() + SOCKET_LIFETIME_MS)
   const payer = await payerOf(c, access?.userId)
   const client = {
     fingerprint: admissionFingerprint(c.env),
@@ -77,7 +78,7 @@ export function compatUserPeer(userId: string): Promise<Uint8Array> {
 }
 
 /** The token is in the query, because these clients cannot set headers. */
-async function accessOf(c: EdgeContext, room: string): Promise<Access | string> {
+async function decideRoomAccess(c: EdgeContext, room: string): Promise<Access | string> {
   const token = c.req.query('token')
   if (token === undefined && accessMode(c) === 'token') {
     return 'this edge needs a token; add ?token= to the URL'
@@ -87,12 +88,8 @@ async function accessOf(c: EdgeContext, room: string): Promise<Access | string> 
     return 'the token is too long'
   }
 
-  const access = await allowedAccess(c, '', token, {
-    network: c.get('network'),
-    room,
-    right: 'join',
-  })
-
+  const need = { network: c.get('network'), room, right: 'join' } as const
+  const access = await decideAccess(c, '', token, need)
   if (typeof access === 'string') {
     return access
   }
@@ -101,5 +98,6 @@ async function accessOf(c: EdgeContext, room: string): Promise<Access | string> 
     return 'the user may only read this room'
   }
 
-  return access.rights?.includes('send') === false ? "the user lacks the right 'send'" : access
+  const maySend = access.rights?.includes('send') ?? true
+  return maySend ? access : "the user lacks the right 'send'"
 }

@@ -10,6 +10,6 @@ export function markLocal(request: Request, access: Access): void {
 }
 
 /** Returns the access that a local request acts with, or undefined for any other request. */
-export function localAccessOf(request: Request): Access | undefined {
+export function getLocalAccess(request: Request): Access | undefined {
   return accessByRequest.get(request)
 }

@@ -20,7 +20,7 @@ import {
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
-import { accessMode, leaseFor, OPEN_EDGE } from './authorization.ts'
+import { accessMode, grantLease, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 import { admitServer } from './server-credential.ts'
 import { TOKEN_REVOKED } from './token.ts'
@@ -41,18 +41,19 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
   }
 
   if (typeof access === 'string') {
-    return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
+    const isOpenToAll = access !== 'admin' && isViewOpen(c)
+    return isOpenToAll ? undefined : refuseUnlessAdmin(c)
   }
 
   const refusal =
     'compatRoom' in access
       ? await admitCompatClient(c, access)
-      : await admitCaller(c, access, route)
+      : await admitPassHolder(c, access, route)
 
   return refusal && refuse(c, ...refusal)
 }
 
-async function admitCaller(
+async function admitPassHolder(
   c: EdgeContext,
   { right, anonymous, owner, scope, isForRecovery }: PeerAccess,
   { responses, onDenied }: Route,
@@ -79,14 +80,8 @@ async function admitCaller(
   }
 
   const { pass, token } = caller
-  const lease = await leaseFor(
-    c,
-    pass.subject,
-    token,
-    right,
-    room ?? (await scope?.(c, pass.subject)),
-  )
-
+  const roomOrDocument = room ?? (await scope?.(c, pass.subject))
+  const lease = await grantLease(c, pass.subject, token, right, roomOrDocument)
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
 
@@ -94,25 +89,31 @@ async function admitCaller(
     const isStranger =
       accessMode(c) === 'token' && c.get('signed') === undefined && lease !== TOKEN_REVOKED
     const mayReport = onDenied !== undefined && code === 'not-allowed' && !isStranger
-    if (mayReport && (await limitPeer(c, pass.subject)) === undefined) {
-      onDenied(c)
+    if (mayReport) {
+      const limitRefusal = await limitPeer(c, pass.subject)
+      if (limitRefusal === undefined) {
+        onDenied(c)
+      }
     }
 
     return [403, code, lease, { detail: lease }]
   }
 
-  const refusal =
-    (await checkGrantedAccess(c, pass.subject)) ??
-    (isForRecovery ? undefined : await limitPeer(c, pass.subject))
-  if (refusal !== undefined) {
-    return refusal
+  const revocation = await checkGrantedAccess(c, pass.subject)
+  if (revocation !== undefined) {
+    return revocation
   }
 
-  const grant = c.get('grant')
+  const limitRefusal = isForRecovery ? undefined : await limitPeer(c, pass.subject)
+  if (limitRefusal !== undefined) {
+    return limitRefusal
+  }
+
   if (c.get('newPass') !== undefined) {
     counters.passes.add('')
   }
 
+  const grant = c.get('grant')
   c.set('pass', pass)
   c.set('lease', lease && grant ? { ...lease, grant } : lease)
   return undefined

@@ -7,8 +7,9 @@ import type { EdgeContext, Env } from '../feature.ts'
 import { BEARER, bearerOf, type HttpRefusal } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
-import { localAccessOf } from './local-requests.ts'
+import { getLocalAccess } from './local-requests.ts'
 
+/** A time in milliseconds, a dot, and the HMAC-SHA256 of that time in base64url. */
 const CREDENTIAL = /^(\d{1,15})\.([\w-]{43})$/
 
 /** Resolves to a refusal unless the caller is the application's server. */
@@ -17,11 +18,11 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
     return [403, 'not-allowed', 'an open edge has no users and no server; set its TOKEN_SECRET']
   }
 
-  if (localAccessOf(c.req.raw) !== undefined) {
+  if (getLocalAccess(c.req.raw) !== undefined) {
     return undefined
   }
 
-  const signedAtMs = await signedTimeOf(c.req.raw, c.env)
+  const signedAtMs = await readSignedTime(c.req.raw, c.env)
   if (signedAtMs === undefined) {
     const message = "only the application's server may do this; give it this edge's TOKEN_SECRET"
     return [401, 'not-allowed', message, BEARER]
@@ -40,7 +41,7 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
  * the limits of addresses and networks, with which one user could otherwise block all the others.
  */
 export async function hasServerCredential(request: Request, env: Env): Promise<boolean> {
-  const signedAtMs = await signedTimeOf(request, env)
+  const signedAtMs = await readSignedTime(request, env)
   return signedAtMs !== undefined && isCurrent(signedAtMs)
 }
 
@@ -49,21 +50,23 @@ function isCurrent(signedAtMs: number): boolean {
 }
 
 /** Resolves to the time in the request's credential, if its signature is genuine. */
-async function signedTimeOf(request: Request, env: Env): Promise<number | undefined> {
+async function readSignedTime(request: Request, env: Env): Promise<number | undefined> {
   const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(request) ?? '') ?? []
   const secret = settings(env).TOKEN_SECRET
   if (time === undefined || secret === '') {
     return undefined
   }
 
-  return (await isSigned(secret, Number(time), signature)) ? Number(time) : undefined
+  const signedAtMs = Number(time)
+  const isGenuine = await isSigned(secret, signedAtMs, signature)
+  return isGenuine ? signedAtMs : undefined
 }
 
 async function isSigned(secret: string, signedAtMs: number, signature: string): Promise<boolean> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' }
-  const key = await crypto.subtle.importKey('raw', utf8(secret).slice(), algorithm, false, [
-    'verify',
-  ])
+  const keyBytes = utf8(secret).slice()
+  const key = await crypto.subtle.importKey('raw', keyBytes, algorithm, false, ['verify'])
+
   const presented = fromBase64url(signature) ?? new Uint8Array()
   const signed = utf8(serverCredentialText(signedAtMs))
 

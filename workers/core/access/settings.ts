@@ -30,13 +30,10 @@ export const ACCESS_SETTINGS = {
   ),
   TOKENS_REVOKED: secret(
     'Revoked user ids and token ids (`jti`), separated by commas',
-    (_, raw): ReadonlySet<unknown> =>
-      new Set(
-        raw
-          .split(',')
-          .map((id) => id.trim())
-          .filter(Boolean),
-      ),
+    (_, raw): ReadonlySet<unknown> => {
+      const ids = raw.split(',').map((id) => id.trim())
+      return new Set(ids.filter((id) => id !== ''))
+    },
   ),
 }
 
@@ -46,8 +43,7 @@ export const ACCESS_SETTINGS = {
  */
 function isTrustworthy(address: string): boolean {
   const { protocol, hostname } = URL.parse(address) ?? {}
-  return (
-    protocol === 'https:' ||
-    (protocol === 'http:' && (hostname === 'localhost' || hostname === '127.0.0.1'))
-  )
+  const isLocal = hostname === 'localhost' || hostname === '127.0.0.1'
+
+  return protocol === 'https:' || (protocol === 'http:' && isLocal)
 }

@@ -23,7 +23,9 @@ const REFRESH_MS = 60_000
 const AGE_MAX_MS = 3_600_000
 /** Both the timeout of a download and the minimum interval between two downloads. */
 const DOWNLOAD_MS = 5_000
+const POLL_MS = 50
 
+/** A cached copy of the key set at one URL. */
 class PublicKeys {
   readonly url: string
   #keys: JWTVerifyGetKey | undefined
@@ -40,7 +42,9 @@ class PublicKeys {
    * a later download of the key set.
    */
   async find(...token: Parameters<JWTVerifyGetKey>) {
-    const isFresh = Date.now() - this.#loadedAtMs > REFRESH_MS && (await this.#download())
+    const isStale = Date.now() - this.#loadedAtMs > REFRESH_MS
+    const isFresh = isStale && (await this.#download())
+
     try {
       return await this.#current(...token)
     } catch (error) {
@@ -48,6 +52,7 @@ class PublicKeys {
         throw error
       }
 
+      // The token may be signed with a key that was added after our last download.
       if (await this.#download()) {
         return this.#current(...token)
       }
@@ -71,7 +76,7 @@ class PublicKeys {
       // We poll instead of sharing a promise, because in workerd a promise created by one request
       // may never resolve for another.
       while (Date.now() < this.#busyUntilMs) {
-        await sleep(50)
+        await sleep(POLL_MS)
       }
 
       return this.#keys !== before
@@ -129,11 +134,11 @@ export async function verifyToken(
     ...(TOKEN_SECRET ? ['HS256'] : []),
     ...(TOKEN_JWKS_URL ? ['ES256', 'EdDSA', 'Ed25519'] : []),
   ]
-  const keyOf: JWTVerifyGetKey = (header, jws) =>
-    header.alg === 'HS256' ? utf8(TOKEN_SECRET) : publicKey(TOKEN_JWKS_URL, header, jws)
+  const findKey: JWTVerifyGetKey = (header, jws) =>
+    header.alg === 'HS256' ? utf8(TOKEN_SECRET) : findPublicKey(TOKEN_JWKS_URL, header, jws)
 
   try {
-    const { payload, protectedHeader } = await jwtVerify(token, keyOf, {
+    const { payload, protectedHeader } = await jwtVerify(token, findKey, {
       algorithms,
       requiredClaims: ['exp'],
     })
@@ -141,7 +146,8 @@ export async function verifyToken(
 
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
-    if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE)) {
+    const audiences = [aud].flat()
+    if (!isOwn && !audiences.includes(TOKEN_AUDIENCE)) {
       return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
     }
 
@@ -151,7 +157,7 @@ export async function verifyToken(
 
     const access = {
       userId,
-      loggedInAt: dateOf(payload.loggedInAt),
+      loggedInAt: toDate(payload.loggedInAt),
       claims,
       networks,
       rooms,
@@ -160,7 +166,7 @@ export async function verifyToken(
       rights,
       mayReplaceIdentity: payload.mayReplaceIdentity,
       expiresAt: new Date(Number(payload.exp) * 1_000),
-      issuedAt: dateOf(payload.iat),
+      issuedAt: toDate(payload.iat),
     }
 
     const problem = accessProblem(access)
@@ -170,20 +176,24 @@ export async function verifyToken(
       throw error
     }
 
-    if (error instanceof errors.JWTExpired) {
-      return EXPIRED.token
-    }
-
-    if (error instanceof errors.JWTClaimValidationFailed) {
-      return `the token needs a valid \`${error.claim}\``
-    }
-
-    return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
+    return describeFailure(error)
   }
 }
 
+function describeFailure(error: unknown): string {
+  if (error instanceof errors.JWTExpired) {
+    return EXPIRED.token
+  }
+
+  if (error instanceof errors.JWTClaimValidationFailed) {
+    return `the token needs a valid \`${error.claim}\``
+  }
+
+  return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
+}
+
 /** A JWT counts in seconds. Anything but a number gives an invalid date, which is refused. */
-function dateOf(seconds: unknown): Date | undefined {
+function toDate(seconds: unknown): Date | undefined {
   if (seconds === undefined) {
     return undefined
   }
@@ -191,7 +201,7 @@ function dateOf(seconds: unknown): Date | undefined {
   return new Date(typeof seconds === 'number' ? Math.round(seconds * 1_000) : Number.NaN)
 }
 
-function publicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {
+function findPublicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {
   if (publicKeys?.url !== url) {
     publicKeys = new PublicKeys(url)
   }

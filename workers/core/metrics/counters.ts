@@ -7,7 +7,7 @@ import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/cir
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
-const CALL_ENDS = [
+const CALL_OUTCOMES = [
   'succeeded',
   'refused',
   'failed',
@@ -15,16 +15,19 @@ const CALL_ENDS = [
   'open-object',
   'open-class',
 ] as const
+
 /**
  * `refused` means that the object rejected the arguments. `open-…` means that an open circuit
  * breaker prevented the call.
  */
-export type CallEnd = (typeof CALL_ENDS)[number]
+export type CallResult = (typeof CALL_OUTCOMES)[number]
 
-export const EXPORT_ENDS = ['exported', 'failed', 'dropped'] as const
+export const EXPORT_OUTCOMES = ['exported', 'failed', 'dropped'] as const
 
-const known = <T extends string>(name: string, values: readonly T[]) =>
-  values.map((value) => labels({ [name]: value }))
+/** Returns the labels of one series for each value of a label. */
+function seriesFor(name: string, values: readonly string[]) {
+  return values.map((value) => labels({ [name]: value }))
+}
 
 const newCounters = () => ({
   requests: new Counter(),
@@ -33,11 +36,12 @@ const newCounters = () => ({
   upgrades: new Counter(),
   calls: new Counter(),
   callDurations: new Histogram(),
-  shed: new Counter(known('priority', PRIORITIES)),
+  shed: new Counter(seriesFor('priority', PRIORITIES)),
   passes: new Counter(['']),
-  exports: new Counter(known('outcome', EXPORT_ENDS)),
+  exports: new Counter(seriesFor('outcome', EXPORT_OUTCOMES)),
   unlogged: new Counter(['']),
 })
+
 export const counters: Readonly<ReturnType<typeof newCounters>> = newCounters()
 
 /** Counts that this isolate has not yet reported to the metrics service. */
@@ -48,14 +52,15 @@ export function countRefusal(code: string, over: 'http' | 'socket'): void {
   addMetric(unreported.counts, `refused ${code}`)
 }
 
-export function countCall(objectClass: string, end: CallEnd): void {
-  counters.calls.add(callLabels(objectClass, end))
-  if (end !== 'succeeded' && end !== 'refused') {
+export function countCall(objectClass: string, outcome: CallResult): void {
+  counters.calls.add(callLabels(objectClass, outcome))
+  if (outcome !== 'succeeded' && outcome !== 'refused') {
     addMetric(unreported.counts, `failedClass ${objectClass}`)
   }
 }
 
-const callLabels = (objectClass: string, end: CallEnd) => `class="${objectClass}",outcome="${end}"`
+const callLabels = (objectClass: string, outcome: CallResult) =>
+  `class="${objectClass}",outcome="${outcome}"`
 
 const breakers = new Map<string, BreakerTable>()
 
@@ -63,14 +68,14 @@ const breakers = new Map<string, BreakerTable>()
  * Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the
  * metrics.
  */
-export function breakersOf(objectClass: string): BreakerTable {
+export function getBreakers(objectClass: string): BreakerTable {
   let table = breakers.get(objectClass)
   if (table === undefined) {
     table = new BreakerTable(Math.random)
     breakers.set(objectClass, table)
 
-    for (const end of CALL_ENDS) {
-      counters.calls.add(callLabels(objectClass, end), 0)
+    for (const outcome of CALL_OUTCOMES) {
+      counters.calls.add(callLabels(objectClass, outcome), 0)
     }
   }
 
@@ -88,7 +93,7 @@ export function resetCounters(): void {
   breakers.clear()
 
   for (const objectClass of classes) {
-    breakersOf(objectClass)
+    getBreakers(objectClass)
   }
 }
 
@@ -97,7 +102,8 @@ const SLOW_SHARE = 0.5
 
 /** Returns true if Durable Objects have recently been slow to respond to most calls. */
 export function isSlow(nowMs: number): boolean {
-  let [calls, late] = [0, 0]
+  let calls = 0
+  let late = 0
   for (const table of breakers.values()) {
     const counts = table.counts(nowMs)
     calls += counts.calls

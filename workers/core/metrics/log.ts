@@ -27,19 +27,20 @@ let paidUntilMs = FULL
 let suppressed = 0
 
 export function log({ requestId, failure, ...line }: LogLine, nowMs: number): void {
-  write(
-    { ...line, requestId: requestId.length > LOG_ID_MAX ? shortened(requestId) : requestId },
-    failure,
-    nowMs,
-  )
+  // A client can choose its own request id.
+  const loggedId = requestId.length > LOG_ID_MAX ? shorten(requestId) : requestId
+  write({ ...line, requestId: loggedId }, failure, nowMs)
 }
 
 /**
  * Returns a handler that logs an error which does not fail its request, such as that of background
  * work.
  */
-export function logFailure(of: string): (error: unknown) => undefined {
-  return (error) => void write({ level: 'error' }, { of, error }, Date.now())
+export function logFailure(activity: string): (error: unknown) => undefined {
+  return (error) => {
+    write({ level: 'error' }, { of: activity, error }, Date.now())
+    return undefined
+  }
 }
 
 function write(line: object, failure: LogLine['failure'], nowMs: number): void {
@@ -51,41 +52,49 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
   }
 
   paidUntilMs = taken.paidUntilMs
+
+  // JSON leaves out the fields that are undefined.
   const entry = {
     at: new Date(nowMs).toISOString(),
     ...line,
-    ...(failure === undefined ? {} : { failed: failure.of, error: errorText(failure.error) }),
-    ...(suppressed === 0 ? {} : { suppressed }),
+    failed: failure?.of,
+    error: failure && errorText(failure.error),
+    suppressed: suppressed > 0 ? suppressed : undefined,
   }
 
   suppressed = 0
 
-  // biome-ignore lint/suspicious/noConsole: what is written there is the platform's log
+  // biome-ignore lint/suspicious/noConsole: this is the platform's log
   console.log(JSON.stringify(entry))
 }
+
+/** Captures the function's name in one line of a stack trace. */
+const STACK_FRAME = /^\s+at ([\w.#<>$ ]+)/
+const STACK_FRAMES_MAX = 4
 
 /** Returns the error's name, message and stack. The stack is reduced to function names. */
 function errorText(error: unknown): string {
   if (!(error instanceof Error)) {
-    return redacted(typeof error)
+    return redact(typeof error)
   }
 
   const { name, message, stack = '' } = error
-  const frames = stack
+  const summary = redact(`${name}: ${message}`).slice(0, LOG_TEXT_MAX)
+  const functionNames = stack
     .split('\n')
-    .flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
+    .flatMap((line) => STACK_FRAME.exec(line)?.[1]?.trim() ?? [])
 
-  return [redacted(`${name}: ${message}`).slice(0, LOG_TEXT_MAX), ...frames.slice(0, 4)].join(' < ')
+  return [summary, ...functionNames.slice(0, STACK_FRAMES_MAX)].join(' < ')
 }
 
 /** Matches long runs of the characters that keys, passes and ids consist of. */
 const SECRET_PATTERN = /[\w\-+/=.%~]{20,}/g
 
-function redacted(text: string): string {
-  return text.replace(SECRET_PATTERN, shortened)
+function redact(text: string): string {
+  return text.replace(SECRET_PATTERN, shorten)
 }
 
 /** Keeps just enough of a value to tell ids apart. */
-function shortened(text: string): string {
+function shorten(text: string): string {
   return `${text.slice(0, 8)}…`
 }

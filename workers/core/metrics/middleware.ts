@@ -7,7 +7,7 @@ import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 import { counters } from './counters.ts'
 import { log } from './log.ts'
-import { exportSpans, meterFor, type RequestMeter, type TraceSettings } from './request-meter.ts'
+import { createMeter, exportSpans, type RequestMeter, type TraceSettings } from './request-meter.ts'
 
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
@@ -15,6 +15,7 @@ const NO_ROUTE = 'none'
 const NO_TRACES: TraceSettings = { TRACE_SAMPLE: 0, TRACE_COLLECTOR: '', TRACE_HEADERS: {} }
 
 const failedRoutes = new WeakMap<Request, string>()
+
 /**
  * Returns the method and pattern of the route if the request failed because of a fault in the edge.
  */
@@ -31,17 +32,17 @@ export async function measure(
   settings: Settings | undefined,
   start: (meter: RequestMeter) => void,
 ): Promise<void> {
-  const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
+  const meter = createMeter(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
 
   // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
   // request is still counted and releases its resources.
-  const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
+  const done = next().then(() => recordResponse(c, pattern, meter, settings ?? NO_TRACES))
   c.executionCtx.waitUntil(done)
   await done
 }
 
-function noteEnd(
+function recordResponse(
   c: EdgeContext,
   pattern: string,
   meter: RequestMeter,
@@ -52,13 +53,13 @@ function noteEnd(
   const route = pattern === '/*' ? NO_ROUTE : pattern
   const method = METHODS.includes(c.req.method) ? c.req.method : 'other'
   const ms = endedAtMs - meter.beganAtMs
+
   counters.requests.add(`method="${method}",route="${route}",status="${status}"`)
   counters.durations.observe(`route="${route}"`, ms)
 
   if (isUpgrade(c.req.raw) && status === 101) {
-    counters.upgrades.add(
-      `route="${route}",outcome="${wasRefused(c.res) ? 'refused' : 'accepted'}"`,
-    )
+    const outcome = wasRefused(c.res) ? 'refused' : 'accepted'
+    counters.upgrades.add(`route="${route}",outcome="${outcome}"`)
   }
 
   const failed = hasFailed(c, meter)
@@ -71,8 +72,8 @@ function noteEnd(
     return
   }
 
-  const failure =
-    meter.failure ?? (c.error === undefined ? undefined : { of: route, error: c.error })
+  const handlerFailure = c.error && { of: route, error: c.error }
+  const failure = meter.failure ?? handlerFailure
   const requestId = c.get('requestId') ?? ''
   const level = failed ? 'error' : 'info'
   log({ level, requestId, method, route, status, ms, traceId: trace?.traceId, failure }, endedAtMs)

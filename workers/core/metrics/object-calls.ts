@@ -12,8 +12,8 @@ import {
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
-import { breakersOf, type CallEnd, countCall, counters } from './counters.ts'
-import type { RequestMeter, Tracing } from './request-meter.ts'
+import { type CallResult, countCall, counters, getBreakers } from './counters.ts'
+import type { RequestMeter, TracedCall } from './request-meter.ts'
 
 const METER = Symbol('meter')
 type MeteredEnv = Env & { readonly [METER]: RequestMeter }
@@ -24,24 +24,11 @@ type Bindings = Readonly<Record<string, Namespace<object>>>
  * request.
  */
 export function meterObjects(objects: Readonly<Record<string, string>>) {
-  /** Bindings are wrapped lazily by getters, because most requests use only one of them. */
-  const propertiesFor = (env: Bindings) =>
-    Object.fromEntries(
-      Object.entries(objects).map(([binding, objectClass]) => [
-        binding,
-        {
-          get(this: MeteredEnv) {
-            return metered(env[binding] as Namespace<object>, objectClass, this[METER])
-          },
-        },
-      ]),
-    )
-
-  /** An isolate normally has one environment, so the getters are defined only once. */
+  // An isolate normally has one environment, so the getters are defined only once.
   const prototypes = new WeakMap<Env, object>()
+
   return (env: Env, meter: RequestMeter): Env => {
-    const prototype =
-      prototypes.get(env) ?? Object.create(env, propertiesFor(env as unknown as Bindings))
+    const prototype = prototypes.get(env) ?? withMeteredBindings(env, objects)
     prototypes.set(env, prototype)
 
     const wrapped = Object.create(prototype)
@@ -50,7 +37,23 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
   }
 }
 
-function metered(
+/** Bindings are wrapped lazily by getters, because most requests use only one of them. */
+function withMeteredBindings(env: Env, objects: Readonly<Record<string, string>>): object {
+  const bindings = env as unknown as Bindings
+  const prototype = Object.create(env)
+
+  for (const [binding, objectClass] of Object.entries(objects)) {
+    Object.defineProperty(prototype, binding, {
+      get(this: MeteredEnv) {
+        return meterNamespace(bindings[binding] as Namespace<object>, objectClass, this[METER])
+      },
+    })
+  }
+
+  return prototype
+}
+
+function meterNamespace(
   namespace: Namespace<object>,
   objectClass: string,
   meter: RequestMeter,
@@ -86,7 +89,7 @@ interface ObjectTiming {
   readonly endedAtMs: number
 }
 
-interface Timed extends ObjectTiming {
+interface TimedAnswer extends ObjectTiming {
   readonly answer: unknown
 }
 
@@ -97,17 +100,18 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
   const beganAtMs = Date.now()
 
   // Health probes bypass the breaker, because failing objects are exactly what they need to reach.
-  const verdict = method === 'probe' ? undefined : breakersOf(objectClass).tryCall(name, beganAtMs)
+  const verdict = method === 'probe' ? undefined : getBreakers(objectClass).tryCall(name, beganAtMs)
   if (verdict?.pass === false) {
     countCall(objectClass, `open-${verdict.by}`)
     throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
   }
 
-  const tracing = meter.begin()
-  const isFetch = args[0] instanceof Request
+  const tracing = meter.beginCall()
+  const [request] = args
+  const isFetch = request instanceof Request
 
-  if (tracing !== undefined && args[0] instanceof Request) {
-    args[0].headers.set(TRACE_HEADER, tracing.traceparent)
+  if (tracing !== undefined && isFetch) {
+    request.headers.set(TRACE_HEADER, tracing.traceparent)
   }
 
   try {
@@ -123,20 +127,19 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
 
     // RPC has no headers for the trace context. Instead, the object returns its timing and the
     // Worker creates the span.
-    const { answer, ...timing } = (await withCallTimeout(() =>
-      (stub as Callable).timed?.(method, args),
-    )) as Timed
+    const invokeTimed = () => (stub as Callable).timed?.(method, args)
+    const { answer, ...timing } = (await withCallTimeout(invokeTimed)) as TimedAnswer
     recordCall(target, verdict, tracing, beganAtMs, 'succeeded', timing)
 
     return answer
   } catch (error) {
-    recordCall(target, verdict, tracing, beganAtMs, endOf(error))
+    recordCall(target, verdict, tracing, beganAtMs, classifyFailure(error))
     meter.failure ??= { of: `${objectClass}.${method}`, error }
     throw error
   }
 }
 
-function endOf(error: unknown): CallEnd {
+function classifyFailure(error: unknown): CallResult {
   if (error instanceof Unavailable) {
     return 'timeout'
   }
@@ -148,36 +151,47 @@ function endOf(error: unknown): CallEnd {
   }
 
   // These errors mean that the object is healthy but rejected the arguments or the settings.
-  return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
+  const isRejection = error instanceof RangeError || error instanceof TypeError
+  return isRejection ? 'refused' : 'failed'
 }
 
 function recordCall(
   { objectClass, method, meter }: CallTarget,
   verdict: (ObjectVerdict & { readonly pass: true }) | undefined,
-  tracing: Tracing | undefined,
+  tracing: TracedCall | undefined,
   beganAtMs: number,
-  end: CallEnd,
+  outcome: CallResult,
   timing?: ObjectTiming,
 ): void {
   const endedAtMs = Date.now()
-  const failed = end === 'failed' || end === 'timeout'
+  const failed = outcome === 'failed' || outcome === 'timeout'
 
   if (verdict !== undefined) {
-    breakersOf(objectClass).record(verdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
+    getBreakers(objectClass).record(verdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
   }
 
-  countCall(objectClass, end)
+  countCall(objectClass, outcome)
   counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
 
   if (tracing === undefined) {
     return
   }
 
-  const attributes = { 'rpc.service': objectClass, 'rpc.method': method, 'waypost.outcome': end }
-  meter.end(tracing, { name: `${objectClass}.${method}`, beganAtMs, endedAtMs, failed, attributes })
+  const attributes = {
+    'rpc.service': objectClass,
+    'rpc.method': method,
+    'waypost.outcome': outcome,
+  }
+  meter.endCall(tracing, {
+    name: `${objectClass}.${method}`,
+    beganAtMs,
+    endedAtMs,
+    failed,
+    attributes,
+  })
 
   if (timing !== undefined) {
-    meter.within(tracing, {
+    meter.addObjectSpan(tracing, {
       name: `${objectClass} handles ${method}`,
       ...timing,
       failed,

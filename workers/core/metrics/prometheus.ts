@@ -14,12 +14,13 @@ type MetricType = 'counter' | 'gauge' | 'histogram'
 /** Escapes the values, because the name of a network may contain anything. */
 export function labels(values: Readonly<Record<string, string | number>>): Labels {
   return Object.entries(values)
-    .map(([name, value]) => `${name}="${escaped(`${value}`)}"`)
+    .map(([name, value]) => `${name}="${escapeLabelValue(`${value}`)}"`)
     .join(',')
 }
 
-const escaped = (text: string) =>
-  text.replace(/[\\"\n]/g, (one) => (one === '\n' ? '\\n' : `\\${one}`))
+function escapeLabelValue(text: string): string {
+  return text.replace(/[\\"\n]/g, (character) => (character === '\n' ? '\\n' : `\\${character}`))
+}
 
 export class Counter {
   readonly #values = new Map<Labels, number>()
@@ -43,20 +44,20 @@ export class Counter {
   }
 }
 
-interface Observed {
+interface Observations {
   /** One count per bucket, plus a last one for values above the highest bound. */
   readonly counts: number[]
   sum: number
 }
 
 export class Histogram {
-  readonly #values = new Map<Labels, Observed>()
+  readonly #values = new Map<Labels, Observations>()
 
   observe(labels: Labels, ms: number): void {
-    let observed = this.#values.get(labels)
-    if (observed === undefined) {
-      observed = { counts: new Array<number>(LATENCY_BUCKETS.length + 1).fill(0), sum: 0 }
-      this.#values.set(labels, observed)
+    let observations = this.#values.get(labels)
+    if (observations === undefined) {
+      observations = { counts: new Array<number>(LATENCY_BUCKETS.length + 1).fill(0), sum: 0 }
+      this.#values.set(labels, observations)
     }
 
     const seconds = ms / 1_000
@@ -65,11 +66,11 @@ export class Histogram {
       bucket++
     }
 
-    ;(observed.counts[bucket] as number)++
-    observed.sum += seconds
+    observations.counts[bucket] = (observations.counts[bucket] as number) + 1
+    observations.sum += seconds
   }
 
-  get values(): ReadonlyMap<Labels, Readonly<Observed>> {
+  get values(): ReadonlyMap<Labels, Readonly<Observations>> {
     return this.#values
   }
 }
@@ -88,16 +89,16 @@ export class MetricsPage {
   }
 
   counter(name: string, help: string, counter: Counter): void {
-    this.#head(name, help, 'counter')
+    this.#writeHeader(name, help, 'counter')
     for (const [labels, value] of counter.values) {
-      this.#line(name, labels, value)
+      this.#writeSample(name, labels, value)
     }
   }
 
   gauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
-    this.#head(name, help, 'gauge')
+    this.#writeHeader(name, help, 'gauge')
     for (const [labels, value] of values) {
-      this.#line(name, labels, value)
+      this.#writeSample(name, labels, value)
     }
   }
 
@@ -106,31 +107,33 @@ export class MetricsPage {
    * value.
    */
   sharedGauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
-    this.#head(name, help, 'gauge')
+    this.#writeHeader(name, help, 'gauge')
     for (const [labels, value] of values) {
       this.#text += `${name}{${labels}} ${value}\n`
     }
   }
 
   histogram(name: string, help: string, histogram: Histogram): void {
-    this.#head(name, help, 'histogram')
+    this.#writeHeader(name, help, 'histogram')
     for (const [labels, { counts, sum }] of histogram.values) {
+      // Each bucket of Prometheus also counts the observations of all lower ones.
       let total = 0
-      for (const [at, count] of counts.entries()) {
+      for (const [index, count] of counts.entries()) {
+        const upperBound = LATENCY_BUCKETS[index] ?? '+Inf'
         total += count
-        this.#line(`${name}_bucket`, `${labels},le="${LATENCY_BUCKETS[at] ?? '+Inf'}"`, total)
+        this.#writeSample(`${name}_bucket`, `${labels},le="${upperBound}"`, total)
       }
 
-      this.#line(`${name}_sum`, labels, sum)
-      this.#line(`${name}_count`, labels, total)
+      this.#writeSample(`${name}_sum`, labels, sum)
+      this.#writeSample(`${name}_count`, labels, total)
     }
   }
 
-  #head(name: string, help: string, type: MetricType): void {
+  #writeHeader(name: string, help: string, type: MetricType): void {
     this.#text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`
   }
 
-  #line(name: string, labels: Labels, value: number): void {
+  #writeSample(name: string, labels: Labels, value: number): void {
     const all = labels === '' ? this.#common : `${this.#common},${labels}`
     this.#text += `${name}{${all}} ${value}\n`
   }

@@ -19,7 +19,7 @@ import {
   type TraceContext,
 } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Settings } from '../settings/settings.ts'
-import { counters, type EXPORT_ENDS, isolate } from './counters.ts'
+import { counters, type EXPORT_OUTCOMES, isolate } from './counters.ts'
 
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
@@ -31,7 +31,7 @@ let paidUntilMs = FULL
  * client is tracing. A rate limit applies to both kinds, and a sample rate of 0 disables all
  * tracing.
  */
-export function meterFor(
+export function createMeter(
   request: Request,
   { TRACE_SAMPLE: sample }: TraceSettings,
   nowMs: number,
@@ -40,8 +40,9 @@ export function meterFor(
     return new RequestMeter(nowMs)
   }
 
-  const parent = parentOf(request)
-  if (parent?.sampled !== true && Math.random() >= sample) {
+  const parent = readParentContext(request)
+  const isChosen = parent?.sampled === true || Math.random() < sample
+  if (!isChosen) {
     return new RequestMeter(nowMs)
   }
 
@@ -51,21 +52,21 @@ export function meterFor(
   }
 
   paidUntilMs = taken.paidUntilMs
+
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
-  return new RequestMeter(
-    nowMs,
-    { traceId, spanId: newSpanId(randomBytes), sampled: true },
-    parent?.spanId,
-  )
+  const trace = { traceId, spanId: newSpanId(randomBytes), sampled: true }
+  return new RequestMeter(nowMs, trace, parent?.spanId)
 }
 
 /**
  * Reads the client's trace context from the header, or from the URL because browsers cannot set
  * headers on WebSockets.
  */
-function parentOf({ headers, url }: Request): TraceContext | undefined {
+function readParentContext({ headers, url }: Request): TraceContext | undefined {
   return parseTraceparent(headers.get(TRACE_HEADER) ?? new URL(url).searchParams.get(TRACE_HEADER))
 }
+
+type ExportOutcome = (typeof EXPORT_OUTCOMES)[number]
 
 let exportsInFlight = 0
 
@@ -79,21 +80,21 @@ export function exportSpans(
   }
 
   if (exportsInFlight >= TRACE_EXPORTS_MAX) {
-    count('dropped')
+    countExport('dropped')
     return undefined
   }
 
   exportsInFlight++
-  return post(collector, headers, spans)
-    .then(count)
+  return postSpans(collector, headers, spans)
+    .then(countExport)
     .finally(() => exportsInFlight--)
 }
 
-async function post(
+async function postSpans(
   collector: string,
   headers: TraceSettings['TRACE_HEADERS'],
   spans: readonly Span[],
-): Promise<(typeof EXPORT_ENDS)[number]> {
+): Promise<ExportOutcome> {
   const service = {
     'service.name': 'waypost',
     'service.version': VERSION,
@@ -117,14 +118,14 @@ async function post(
   }
 }
 
-function count(end: (typeof EXPORT_ENDS)[number]): void {
-  counters.exports.add(`outcome="${end}"`)
+function countExport(outcome: ExportOutcome): void {
+  counters.exports.add(`outcome="${outcome}"`)
 }
 
 export const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
 /** An outgoing call that will become a span when it ends. */
-export interface Tracing {
+export interface TracedCall {
   readonly spanId: string
   /** The trace context for the called object. */
   readonly traceparent: string
@@ -151,7 +152,7 @@ export class RequestMeter {
   }
 
   /** Returns undefined if the request is not traced, or has too many spans. */
-  begin(): Tracing | undefined {
+  beginCall(): TracedCall | undefined {
     const { trace } = this
     if (trace === undefined || this.#spans.length >= TRACE_SPANS_MAX) {
       return undefined
@@ -162,12 +163,12 @@ export class RequestMeter {
   }
 
   /** Adds the span of a call that has ended. */
-  end({ spanId }: Tracing, span: CallSpan): void {
+  endCall({ spanId }: TracedCall, span: CallSpan): void {
     this.#add({ ...span, spanId, parentSpanId: this.trace?.spanId, kind: 'client' })
   }
 
   /** Adds a child span for the time that the called object measured itself. */
-  within({ spanId: parentSpanId }: Tracing, span: CallSpan): void {
+  addObjectSpan({ spanId: parentSpanId }: TracedCall, span: CallSpan): void {
     this.#add({ ...span, spanId: newSpanId(randomBytes), parentSpanId, kind: 'server' })
   }
 

@@ -8,7 +8,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
-import { localAccessOf } from '../access/local-requests.ts'
+import { getLocalAccess } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
 
 const TAG_BYTES = 12
@@ -20,11 +20,16 @@ const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
  * and tests, and those of the application's server in this Worker.
  */
 export function limitedAddress(request: Request, env: Env): string | undefined {
-  if (localAccessOf(request) !== undefined) {
+  if (getLocalAccess(request) !== undefined) {
     return undefined
   }
 
-  return addressOf(request) ?? (limitsLocalRequests(env) ? 'local' : undefined)
+  const address = addressOf(request)
+  if (address !== undefined) {
+    return address
+  }
+
+  return limitsLocalRequests(env) ? 'local' : undefined
 }
 
 /** On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits. */
@@ -75,7 +80,7 @@ export function addressOf(request: Request): string | undefined {
     return undefined
   }
 
-  return address.includes(':') ? prefixOf(address) : address
+  return address.includes(':') ? toIpv6Prefix(address) : address
 }
 
 /**
@@ -84,9 +89,11 @@ export function addressOf(request: Request): string | undefined {
  */
 export function splitAddress(address: string): { range: string; subnet?: number } {
   const [, range, subnet] = /^(.*):([\da-f]+)::\/64$/.exec(address) ?? []
-  return range === undefined || subnet === undefined
-    ? { range: address }
-    : { range: `${range}::/48`, subnet: Number.parseInt(subnet, 16) }
+  if (range === undefined || subnet === undefined) {
+    return { range: address }
+  }
+
+  return { range: `${range}::/48`, subnet: Number.parseInt(subnet, 16) }
 }
 
 /** Development servers report a loopback address, which Cloudflare never does. */
@@ -96,18 +103,19 @@ const isLoopback = (address: string) => address === '::1' || address.startsWith(
  * Returns the normalized /64 prefix of an IPv6 address, or the plain IPv4 form of an IPv4-mapped
  * address.
  */
-function prefixOf(address: string): string {
-  const inner = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
-  if (inner !== undefined) {
-    return inner
+function toIpv6Prefix(address: string): string {
+  const mappedIpv4 = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
+  if (mappedIpv4 !== undefined) {
+    return mappedIpv4
   }
 
+  // `::` stands for as many groups of zeros as are needed to make eight.
   const [left = '', right] = address.toLowerCase().split('::')
-  const groups = left === '' ? [] : left.split(':')
-  const behind = right === undefined || right === '' ? [] : right.split(':')
-  const zeros = right === undefined ? 0 : Math.max(0, 8 - groups.length - behind.length)
-  const all = [...groups, ...Array<string>(zeros).fill('0'), ...behind]
-  const first = all.slice(0, 4).map((group) => group.replace(/^0+(?=.)/, ''))
+  const leading = left ? left.split(':') : []
+  const trailing = right ? right.split(':') : []
+  const omitted = right === undefined ? 0 : Math.max(0, 8 - leading.length - trailing.length)
+  const groups = [...leading, ...Array<string>(omitted).fill('0'), ...trailing]
 
-  return `${first.join(':')}::/64`
+  const withoutLeadingZeros = (group: string) => group.replace(/^0+(?=.)/, '')
+  return `${groups.slice(0, 4).map(withoutLeadingZeros).join(':')}::/64`
 }

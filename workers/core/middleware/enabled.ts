@@ -23,8 +23,8 @@ export const exportLine = (name: string) => `export * from 'waypost/edge/${name}
  */
 export function refuseDisabled(c: EdgeContext): Response | undefined {
   const { path } = c.req
-  const [name, optional] =
-    Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path)) ?? []
+  const match = Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path))
+  const [name, optional] = match ?? []
   if (name === undefined || name in exportedFeatures) {
     return undefined
   }
@@ -57,12 +57,16 @@ export function missingBinding(env: object): string | undefined {
   const objects = Object.values(exportedFeatures).flatMap((feature) =>
     Object.entries(feature.objects ?? {}),
   )
-  const [binding, name] = objects.find(([each]) => !(each in env)) ?? []
 
+  const missing = objects.find(([binding]) => !(binding in env))
+  if (missing === undefined) {
+    return undefined
+  }
+
+  const [binding, name] = missing
   return (
-    binding &&
     `in your wrangler configuration, add { "name": "${binding}", "class_name": "${name}" } to durable_objects.bindings, ` +
-      `and "${name}": { "type": "durable-object", "storage": "sqlite" } to exports`
+    `and "${name}": { "type": "durable-object", "storage": "sqlite" } to exports`
   )
 }
 
@@ -75,13 +79,12 @@ function isServed(patterns: readonly string[], network: string): boolean {
  * refuse invalid names.
  */
 export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
-  const named = [
-    c.get('route')?.network?.(c) ?? DEFAULT_NETWORK,
-    ...(c.req.queries('network') ?? []),
-  ]
-  const unlisted = named.find(
-    (each) => !isServed(c.get('settings').NETWORKS, each) && isNetworkName(each),
-  )
+  const { NETWORKS } = c.get('settings')
+  const fromRoute = c.get('route')?.network?.(c) ?? DEFAULT_NETWORK
+  const fromQuery = c.req.queries('network') ?? []
+
+  const isUnlisted = (network: string) => !isServed(NETWORKS, network) && isNetworkName(network)
+  const unlisted = [fromRoute, ...fromQuery].find(isUnlisted)
   if (unlisted === undefined) {
     return undefined
   }

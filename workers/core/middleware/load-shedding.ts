@@ -17,7 +17,7 @@ import {
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
-import { localAccessOf } from '../access/local-requests.ts'
+import { getLocalAccess } from '../access/local-requests.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
@@ -25,7 +25,7 @@ import { counters, isSlow } from '../metrics/counters.ts'
 import { bearerOf, refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
 import { limitedAddress, splitAddress } from './client-address.ts'
-import { headersFor } from './response-headers.ts'
+import { requiredHeaders } from './response-headers.ts'
 
 const SLOW = Symbol('slow')
 const SLOW_RETRY_MS = 5_000
@@ -42,7 +42,9 @@ const inFlight = new WeakSet<EdgeContext>()
  */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs)) {
+  const ratePerSecondMax = settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0
+  const isFlooded = shedder.countArrival(ratePerSecondMax, nowMs)
+  if (!isFlooded) {
     return undefined
   }
 
@@ -60,14 +62,15 @@ async function refuseEarly(
   env: Env,
   waitMs: number,
 ): Promise<Response | undefined> {
-  const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
+  const headers = { ...requiredHeaders(request, env), 'X-Request-Id': crypto.randomUUID() }
 
   // Preflights have no pass, and answering one costs no more than refusing it.
   if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')) {
     return new Response(null, { status: 204, headers })
   }
 
-  if ((await hasServerCredential(request, env)) || (await hasPass(request, env))) {
+  const isExempt = (await hasServerCredential(request, env)) || (await hasPass(request, env))
+  if (isExempt) {
     return undefined
   }
 
@@ -115,7 +118,7 @@ export async function passHolderOf(request: Request, env: Env): Promise<string |
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
   // The backend's own requests must not wait behind the calls that are waiting for them.
-  if (localAccessOf(c.req.raw) !== undefined) {
+  if (getLocalAccess(c.req.raw) !== undefined) {
     await next()
     return undefined
   }
@@ -134,6 +137,7 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
   return undefined
 }
 
+/** Counts the request as in flight, or returns a refusal if there is no room for it. */
 function enter(c: EdgeContext): Response | undefined {
   const priority = c.get('priority')
   const nowMs = Date.now()
@@ -150,7 +154,7 @@ function enter(c: EdgeContext): Response | undefined {
   return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
 }
 
-/** Returns false if the request was not counted. */
+/** Stops counting the request as in flight. Returns false if it was not counted. */
 function leave(c: EdgeContext): boolean {
   const wasCounted = inFlight.delete(c)
   if (wasCounted) {
@@ -169,13 +173,19 @@ export async function awaitBody<Body>(
   arriving: Promise<Body>,
   bytes: number,
 ): Promise<Body | Response> {
-  if (!leave(c)) {
+  const wasInFlight = leave(c)
+  if (!wasInFlight) {
     return arriving
   }
 
-  const prompt = await withDeadline(arriving, PROMPT_BODY_MS, () => SLOW)
-  const body = prompt === SLOW ? await awaitSlowBody(c, arriving, bytes) : await arriving
-  return body instanceof Response ? body : (enter(c) ?? body)
+  const promptBody = await withDeadline(arriving, PROMPT_BODY_MS, () => SLOW)
+  const body = promptBody === SLOW ? await awaitSlowBody(c, arriving, bytes) : await arriving
+  if (body instanceof Response) {
+    return body
+  }
+
+  const refusal = enter(c)
+  return refusal ?? body
 }
 
 async function awaitSlowBody<Body>(

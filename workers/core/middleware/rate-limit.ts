@@ -66,16 +66,14 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
-  const wait = waitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
-  if (
-    wait > 0 &&
-    !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok &&
-    floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok
-  ) {
+  const retryAfterMs = takeOrWaitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
+
+  const isFlooding = retryAfterMs > 0 && !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok
+  if (isFlooding && floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
     reportOffence(c, peer, 'flooding')
   }
 
-  return wait
+  return retryAfterMs
 }
 
 /**
@@ -98,15 +96,21 @@ export function connectionWaitMs(env: Env, address: string, nowMs: number): Wait
  */
 export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
-  return rate !== undefined && (address === undefined || freePasses.take(address, rate, nowMs).ok)
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.take(address, rate, nowMs).ok
 }
 
 /** Returns true if this address can get its next pass without proof of work. */
 export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
-  return (
-    rate !== undefined && (address === undefined || freePasses.waitMs(address, rate, nowMs) === 0)
-  )
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.waitMs(address, rate, nowMs) === 0
 }
 
 function freePassRate(env: Env): Rate | undefined {
@@ -141,30 +145,38 @@ export function extraBits(
   network: string,
   nowMs: number,
 ): number {
-  const ofAddress = settings(env).RATE_ADDRESS_PER_SECOND
-  const ofNetwork = fixedLimits(REQUEST_LIMITS, env).RATE_NETWORK_PER_SECOND
-  const used = [
-    address === undefined || ofAddress === 0
-      ? 0
-      : addresses.used(address, rateOf(ofAddress), nowMs),
-    address === undefined || ofNetwork === 0 ? 0 : networks.used(network, rateOf(ofNetwork), nowMs),
-  ]
+  if (address === undefined) {
+    return extraWorkBits(0)
+  }
 
-  return extraWorkBits(Math.max(...used))
+  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
+    perSecond === 0 ? 0 : buckets.used(name, withBurst(perSecond), nowMs)
+
+  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
+  const usedByAddress = usedShare(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND)
+  const usedByNetwork = usedShare(networks, network, RATE_NETWORK_PER_SECOND)
+
+  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
 }
 
-const rateOf = (perSecond: number) => ({ perSecond, burst: perSecond * RATE_BURST_SECONDS })
+function withBurst(perSecond: number): Rate {
+  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
+}
 
-function waitMs(
+/** Takes a token from the named bucket, or returns the time until there is one. */
+function takeOrWaitMs(
   buckets: BucketTable,
   name: string,
   perSecond: number,
   priority: Priority,
   nowMs: number,
 ): WaitMs {
-  return perSecond === 0
-    ? 0
-    : buckets.takeOrWaitMs(name, rateOf(perSecond), nowMs, RATE_SHARES[priority])
+  // A rate of 0 disables the limit.
+  if (perSecond === 0) {
+    return 0
+  }
+
+  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
 }
 
 /**
@@ -173,10 +185,13 @@ function waitMs(
  */
 export function checkRates(c: EdgeContext): undefined | Promise<Response | undefined> {
   const address = limitedAddress(c.req.raw, c.env)
-  return address === undefined ? undefined : checkAddress(c, address)
+  return address === undefined ? undefined : checkAddressAndNetwork(c, address)
 }
 
-async function checkAddress(c: EdgeContext, address: string): Promise<Response | undefined> {
+async function checkAddressAndNetwork(
+  c: EdgeContext,
+  address: string,
+): Promise<Response | undefined> {
   const { env, req } = c
   if (c.get('route')?.access === 'server' && (await hasServerCredential(req.raw, env))) {
     return undefined
@@ -184,11 +199,14 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
 
   const priority = c.get('priority')
   const nowMs = Date.now()
-  const localMs = waitMs(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND, priority, nowMs)
+  const { RATE_ADDRESS_PER_SECOND } = settings(env)
+  let retryAfterMs = takeOrWaitMs(addresses, address, RATE_ADDRESS_PER_SECOND, priority, nowMs)
 
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
-  const retryAfterMs =
-    localMs > 0 || priority === 'critical' ? localMs : await bindingWaitMs(env, address)
+  if (retryAfterMs === 0 && priority !== 'critical') {
+    retryAfterMs = await bindingWaitMs(env, address)
+  }
+
   if (retryAfterMs > 0) {
     return refuseForNow(c, 'too many requests from this address', retryAfterMs)
   }
@@ -200,15 +218,22 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
     })
   }
 
-  const network = req.query('network') ?? DEFAULT_NETWORK
-  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-
   // An invalid network name is refused later, by the route's validation.
-  const networkMs = isNetworkName(network)
-    ? waitMs(networks, network, RATE_NETWORK_PER_SECOND, priority, Date.now())
-    : 0
-  return networkMs > 0 ? refuseForNow(c, 'too many requests to this network', networkMs) : undefined
+  const network = req.query('network') ?? DEFAULT_NETWORK
+  if (!isNetworkName(network)) {
+    return undefined
+  }
+
+  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
+  const networkMs = takeOrWaitMs(networks, network, RATE_NETWORK_PER_SECOND, priority, Date.now())
+  if (networkMs > 0) {
+    return refuseForNow(c, 'too many requests to this network', networkMs)
+  }
+
+  return undefined
 }
 
-const refuseForNow = (c: EdgeContext, why: string, retryAfterMs: number) =>
-  refuse(c, 429, 'rate-limited', `${why}; try again in ${retryAfterMs} ms`, { retryAfterMs })
+function refuseForNow(c: EdgeContext, reason: string, retryAfterMs: number): Response {
+  const message = `${reason}; try again in ${retryAfterMs} ms`
+  return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
+}

@@ -3,7 +3,7 @@
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
-import { localAccessOf } from '../access/local-requests.ts'
+import { getLocalAccess } from '../access/local-requests.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { cfOf } from '../region.ts'
@@ -18,22 +18,22 @@ export function checkRequest(c: EdgeContext): Response | undefined {
     return refuse(c, 405, 'method-not-allowed', `the method must be one of ${METHODS.join(', ')}`)
   }
 
-  const declared = headers.get('Content-Length')
-  if (declared !== null && !/^\d+$/.test(declared)) {
+  const declaredLength = headers.get('Content-Length')
+  if (declaredLength !== null && !/^\d+$/.test(declaredLength)) {
     return refuse(c, 400, 'malformed', 'the Content-Length must be a number')
   }
 
   const bytesMax = c.get('route')?.bytesMax ?? REQUEST_BYTES_MAX
-  if (Number(declared) > bytesMax) {
+  if (Number(declaredLength) > bytesMax) {
     return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
   }
 
   // The application's own server is in no country, and has no page.
-  if (localAccessOf(c.req.raw) !== undefined) {
+  if (getLocalAccess(c.req.raw) !== undefined) {
     return undefined
   }
 
-  return checkHost(c) ?? checkOrigin(c)
+  return checkHost(c) ?? checkAllowLists(c)
 }
 
 function checkHost(c: EdgeContext): Response | undefined {
@@ -42,14 +42,15 @@ function checkHost(c: EdgeContext): Response | undefined {
   }
 
   const { origin } = new URL(c.req.url)
-  const remedy = c.get('settings').EDGE_ORIGINS.has(origin.replace('http:', 'https:'))
+  const isListedWithHttps = c.get('settings').EDGE_ORIGINS.has(origin.replace('http:', 'https:'))
+  const remedy = isListedWithHttps
     ? 'use HTTPS, and if a proxy provides it, declare that with `waypost serve --proxy`'
     : 'if it should be, add it to EDGE_ORIGINS'
 
   return refuse(c, 403, 'host-denied', `${origin} is not an origin of this edge; ${remedy}`)
 }
 
-function checkOrigin(c: EdgeContext): Response | undefined {
+function checkAllowLists(c: EdgeContext): Response | undefined {
   const { ORIGINS, COUNTRIES, ASNS } = c.get('settings')
   if (ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any') {
     return undefined
@@ -65,32 +66,31 @@ function checkOrigin(c: EdgeContext): Response | undefined {
   const origin = c.req.header('Origin')
 
   // Requests without an Origin header pass, because this setting only restricts web pages.
-  if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin)) {
-    return refuse(
-      c,
-      403,
-      'origin-denied',
-      "this edge does not serve this page's origin; add it to the edge's ORIGINS setting",
-      {
-        // The page may read this refusal. Otherwise its browser would report a network failure.
-        headers: { 'Access-Control-Allow-Origin': '*' },
-      },
-    )
+  const isForeignPage = origin !== undefined && origin !== own
+  if (isForeignPage && ORIGINS.size > 0 && !ORIGINS.has(origin)) {
+    const message =
+      "this edge does not serve this page's origin; add it to the edge's ORIGINS setting"
+
+    // The page may read this refusal. Otherwise its browser would report a network failure.
+    const headers = { 'Access-Control-Allow-Origin': '*' }
+    return refuse(c, 403, 'origin-denied', message, { headers })
   }
 
   const { country, asn } = cfOf(c.req.raw)
-  if (!isAllowed(COUNTRIES, textOf(country))) {
+  if (!isAllowed(COUNTRIES, toOptionalText(country))) {
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')
   }
 
-  if (!isAllowed(ASNS, textOf(asn))) {
+  if (!isAllowed(ASNS, toOptionalText(asn))) {
     return refuse(c, 403, 'asn-denied', 'this edge does not serve your autonomous system')
   }
 
   return undefined
 }
 
-const textOf = (value: unknown) => (value === undefined || value === null ? undefined : `${value}`)
+function toOptionalText(value: unknown): string | undefined {
+  return value === undefined || value === null ? undefined : `${value}`
+}
 
 /**
  * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the

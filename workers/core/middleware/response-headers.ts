@@ -33,15 +33,23 @@ const PREFLIGHT_HEADERS = {
 }
 
 /** Returns the headers that every response to this request must have. */
-export function headersFor({ method, headers }: Request, env: Env): Record<string, string> {
-  const readable = allowedOrigin(headers.get('Origin') ?? '', env)
-  return {
-    ...COMMON_HEADERS,
-    ...(method === 'OPTIONS' && PREFLIGHT_HEADERS),
-    ...(readable !== null && { 'Access-Control-Allow-Origin': readable }),
-    // Tells caches that the response depends on the origin.
-    ...(readable !== '*' && { Vary: 'Origin' }),
+export function requiredHeaders({ method, headers }: Request, env: Env): Record<string, string> {
+  const required: Record<string, string> = { ...COMMON_HEADERS }
+  if (method === 'OPTIONS') {
+    Object.assign(required, PREFLIGHT_HEADERS)
   }
+
+  const origin = allowedOrigin(headers.get('Origin') ?? '', env)
+  if (origin !== null) {
+    required['Access-Control-Allow-Origin'] = origin
+  }
+
+  // This tells caches that the response depends on the origin.
+  if (origin !== '*') {
+    required.Vary = 'Origin'
+  }
+
+  return required
 }
 
 export function responseHeaders(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
@@ -50,9 +58,13 @@ export function responseHeaders(c: EdgeContext, next: Next): ReturnType<Middlewa
     return next()
   }
 
-  for (const [name, value] of Object.entries(headersFor(c.req.raw, c.env))) {
+  for (const [name, value] of Object.entries(requiredHeaders(c.req.raw, c.env))) {
     c.header(name, value)
   }
 
-  return c.req.method === 'OPTIONS' ? Promise.resolve(c.body(null, 204)) : next()
+  if (c.req.method === 'OPTIONS') {
+    return Promise.resolve(c.body(null, 204))
+  }
+
+  return next()
 }

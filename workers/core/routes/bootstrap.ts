@@ -90,6 +90,7 @@ const FIELDS = {
 export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   const parts = features.flatMap(({ bootstrap }) => bootstrap ?? [])
   const fields = Object.assign({}, FIELDS, ...parts.map((part) => part.fields))
+
   return {
     summary: 'Get the information that a client needs to connect',
     access: 'public',
@@ -106,52 +107,60 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
 
 async function bootstrap(c: EdgeContext): Promise<Response> {
   const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
-  const region = regionOf(c.req.raw)
-  const parts = c.get('features').map((feature) => feature.bootstrap?.answer(c))
+  const region = regionOf(c.req.raw) || undefined
+  const featureAnswers = c.get('features').map((feature) => feature.bootstrap?.answer(c))
   const wire = { messageBytesMax: MESSAGE_BYTES_MAX, metadataBytesMax: METADATA_BYTES_MAX }
+
+  // JSON leaves out the fields that are undefined.
   const body = {
     version: { software: VERSION, wire: WIRE_VERSION },
     network: c.get('network'),
     access: accessMode(c),
-    ...(region !== '' && { region }),
+    region,
     iceServers: stunOnly(ICE_SERVERS),
-    relays: relaysFor(new URL(c.req.url).origin, EDGES, region === '' ? undefined : region),
-    ...(hasTurn(c.get('settings')) && { turn: true }),
-    ...(ADMIN_TOKEN !== undefined && { admin: true }),
+    relays: rankRelays(new URL(c.req.url).origin, EDGES, region),
+    turn: hasTurn(c.get('settings')) ? true : undefined,
+    admin: ADMIN_TOKEN === undefined ? undefined : true,
     paths: await pathInfo(c),
     ...(await passChallenge(c)),
     limits: bootstrapLimits(roomConfig(c.env), wire),
   }
 
-  return c.json(Object.assign(body, ...(await Promise.all(parts))))
+  const featureFields = await Promise.all(featureAnswers)
+  return c.json(Object.assign(body, ...featureFields))
 }
 
 async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   const { PATH_CENTS_MAX: centsMax, TURN_KEY_ID } = c.get('settings')
-  const mac =
-    addressOf(c.req.raw) && (await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`))
-  return {
-    centsMax,
-    turnCents: TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS,
-    ...(mac && { site: toBase64url(mac.subarray(0, SITE_BYTES)) }),
+  const turnCents = TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS
+  if (addressOf(c.req.raw) === undefined) {
+    return { centsMax, turnCents }
   }
+
+  const mac = await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`)
+  if (mac === undefined) {
+    return { centsMax, turnCents }
+  }
+
+  return { centsMax, turnCents, site: toBase64url(mac.subarray(0, SITE_BYTES)) }
 }
 
 /**
  * Lists the edges that a client may use, best first. `own` is the edge that received this request,
  * so it is assumed to be near the client.
  */
-function relaysFor(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
+function rankRelays(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
   const others = named.filter(({ url }) => url !== own)
-  const mean = (1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)) / (1 + others.length)
+  const totalWeight = 1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)
+  const meanWeight = totalWeight / (1 + others.length)
 
   // An edge with more weight has more capacity, so its relative load is lower.
-  const loadOf = (weight = 1) => mean / (mean + weight)
+  const relativeLoad = (weight = 1) => meanWeight / (meanWeight + weight)
   const edges = [
-    { relay: { url: own }, score: relayScore({ region, load: loadOf() }, region) },
+    { relay: { url: own }, score: relayScore({ region, load: relativeLoad() }, region) },
     ...others.map(({ url, region: edgeRegion, weight }) => ({
       relay: edgeRegion === undefined ? { url } : { url, region: edgeRegion },
-      score: relayScore({ region: edgeRegion, load: loadOf(weight) }, region),
+      score: relayScore({ region: edgeRegion, load: relativeLoad(weight) }, region),
     })),
   ]
 

@@ -20,12 +20,15 @@ export const budgetRoute: Route = {
   responses: { 200: s.json('The new total', Stored) },
   async handler(c) {
     const budget = serviceClient<BudgetService>(c.env, 'budget')
-    const excess =
-      (await budget.status()).storedBytes - (c.get('body') as s.TypeOf<typeof Stored>).storedBytes
+    const actual = c.get('body') as s.TypeOf<typeof Stored>
+
+    const counted = await budget.status()
+    const excess = counted.storedBytes - actual.storedBytes
     if (excess > 0) {
       await budget.release(excess)
     }
 
-    return c.json({ storedBytes: (await budget.status()).storedBytes })
+    const { storedBytes } = await budget.status()
+    return c.json({ storedBytes })
   },
 }

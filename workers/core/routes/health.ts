@@ -23,9 +23,9 @@ const PROBE_TIMEOUT_MS = 3_000
  */
 const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. It cannot collide with a network's name. */
-const PROBED = '/health'
+const PROBED_NAME = '/health'
 
-const SHEDDING = {
+const SHEDDING_REASONS = {
   'in-flight': 'too many requests are in flight',
   flood: 'requests arrive too fast, so each address is limited',
   'slow-bodies': 'too many request bodies are unfinished, so further slow ones are refused',
@@ -36,8 +36,9 @@ const Probe = s.anyOf(
   s.object({ ok: s.only(false), latencyMs: s.ms, reason: s.text() }),
 )
 
+/** The names of the Durable Object classes, keyed by binding. */
 type Classes = Readonly<Record<string, string>>
-type Probed = Namespace<{ probe(): Promise<unknown> }>
+type ProbedNamespace = Namespace<{ probe(): Promise<unknown> }>
 
 export function healthRoute(features: readonly EdgeFeature[]): Route {
   const objects: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
@@ -80,8 +81,6 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   }
 }
 
-let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined
-
 interface Check<Value> {
   readonly status: 'ok' | 'quota' | 'unavailable'
   readonly reason?: string
@@ -89,55 +88,73 @@ interface Check<Value> {
   readonly value?: Value
 }
 
+/** The last check for anonymous callers. */
+let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined
+
 async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   const { startedAtMs } = isolate()
   const uptimeMs = Date.now() - startedAtMs
-  const answer = (checked: Check<unknown>, details = {}) => {
-    const cause = shedder.shedding(Date.now())
-    const shedding = cause && SHEDDING[cause]
-
-    // The other causes affect only the addresses that send too much.
-    const isOverloaded = checked.status === 'ok' && cause === 'in-flight'
-    const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : checked
-
-    const body = { status, reason, shedding, version: VERSION, uptimeMs, ...details }
-    return c.json(body, status === 'ok' ? 200 : 503)
-  }
 
   if (c.req.header('Authorization') === undefined) {
-    // Requests can share this promise, because `measure` keeps the originating request alive until
-    // the promise settles.
-    if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
-      cached = { atMs: Date.now(), check: checkBudget(c) }
-    }
-
-    const budget = await cached.check
-    return answer(budget, { warning: budgetWarning(budget.value) })
+    const budget = await checkBudgetCached(c)
+    return respond(c, budget, { uptimeMs, warning: budgetWarning(budget.value) })
   }
 
-  const refused = await refuseUnlessAdmin(c)
-  if (refused !== undefined) {
-    return refused
+  const refusal = await refuseUnlessAdmin(c)
+  if (refusal !== undefined) {
+    return refusal
   }
 
-  const bindings = c.env as unknown as Readonly<Record<string, Probed>>
-  const probes = Object.entries(classes).map(
-    async ([binding, name]) =>
-      [name, await check(() => (bindings[binding] as Probed).getByName(PROBED).probe())] as const,
-  )
-  const [budget, checks] = await Promise.all([checkBudget(c), Promise.all(probes)])
+  const probing = Object.entries(classes).map(([binding, name]) => probeClass(c, binding, name))
+  const [budget, probes] = await Promise.all([checkBudget(c), Promise.all(probing)])
+
+  const objects: Record<string, object> = {}
+  for (const { name, status, latencyMs, reason } of probes) {
+    objects[name] = { ok: status === 'ok', latencyMs, reason }
+  }
+
+  const failedProbe = probes.find(({ status }) => status !== 'ok')
   const { today, storedBytes } = budget.value ?? {}
 
-  return answer(checks.find(([, { status }]) => status !== 'ok')?.[1] ?? budget, {
+  return respond(c, failedProbe ?? budget, {
+    uptimeMs,
     warning: budgetWarning(budget.value),
-    objects: Object.fromEntries(
-      checks.map(([name, { status, reason, latencyMs }]) => [
-        name,
-        { ok: status === 'ok', latencyMs, reason },
-      ]),
-    ),
+    objects,
     budget: today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes },
   })
+}
+
+function respond(c: EdgeContext, checked: Check<unknown>, details: object): Response {
+  const cause = shedder.shedding(Date.now())
+  const shedding = cause && SHEDDING_REASONS[cause]
+
+  // The other causes affect only the addresses that send too much.
+  const isOverloaded = checked.status === 'ok' && cause === 'in-flight'
+  const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : checked
+
+  const body = { status, reason, shedding, version: VERSION, ...details }
+  return c.json(body, status === 'ok' ? 200 : 503)
+}
+
+/**
+ * Requests can share the cached promise, because `measure` keeps the originating request alive
+ * until the promise settles.
+ */
+function checkBudgetCached(c: EdgeContext): Promise<Check<BudgetStatus>> {
+  if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
+    cached = { atMs: Date.now(), check: checkBudget(c) }
+  }
+
+  return cached.check
+}
+
+async function probeClass(c: EdgeContext, binding: string, name: string) {
+  const bindings = c.env as unknown as Readonly<Record<string, ProbedNamespace>>
+  const checked = await check(() =>
+    (bindings[binding] as ProbedNamespace).getByName(PROBED_NAME).probe(),
+  )
+
+  return { name, ...checked }
 }
 
 function budgetWarning(budget: BudgetStatus | undefined): string | undefined {
@@ -155,21 +172,25 @@ async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {
   return reason === undefined ? checked : { ...checked, status: 'quota', reason }
 }
 
+/** Makes a call and times it. Never rejects. */
 async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
   const beganAtMs = Date.now()
-  const outcome = await withDeadline(
-    Promise.resolve()
-      .then(call)
-      .then((value) => ({ status: 'ok', value }) as const),
-    PROBE_TIMEOUT_MS,
-    () => ({ status: 'unavailable', reason: 'no answer in time' }) as const,
-  ).catch((error) => {
-    const reason = quotaProblemOf(error)
-    const failure = /SQLITE_FULL/.test(String(error)) ? 'the disk is full' : 'the object failed'
-    return reason === undefined
-      ? ({ status: 'unavailable', reason: failure } as const)
-      : ({ status: 'quota', reason } as const)
-  })
+
+  const succeeding = Promise.resolve()
+    .then(call)
+    .then((value) => ({ status: 'ok', value }) as const)
+  const timedOut = () => ({ status: 'unavailable', reason: 'no answer in time' }) as const
+  const outcome = await withDeadline(succeeding, PROBE_TIMEOUT_MS, timedOut).catch(describeFailure)
 
   return { ...outcome, latencyMs: Date.now() - beganAtMs }
+}
+
+function describeFailure(error: unknown): Pick<Check<never>, 'status' | 'reason'> {
+  const quotaProblem = quotaProblemOf(error)
+  if (quotaProblem !== undefined) {
+    return { status: 'quota', reason: quotaProblem }
+  }
+
+  const isDiskFull = String(error).includes('SQLITE_FULL')
+  return { status: 'unavailable', reason: isDiskFull ? 'the disk is full' : 'the object failed' }
 }

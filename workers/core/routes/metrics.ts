@@ -3,6 +3,7 @@
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
+import type { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_STATES,
   HEALTHS,
@@ -11,12 +12,12 @@ import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.t
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { breakersOf, counters, isolate, objectClasses } from '../metrics/counters.ts'
+import { counters, getBreakers, isolate, objectClasses } from '../metrics/counters.ts'
 import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import * as s from '../schema.ts'
 
-const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 export const metricsRoutes: Routes = {
   'GET /metrics': {
@@ -46,20 +47,22 @@ async function metrics(c: EdgeContext): Promise<Response> {
   const nowMs = Date.now()
   const { name, startedAtMs } = isolate()
   const page = new MetricsPage(labels({ isolate: name }))
+
   const build = labels({ version: VERSION, wire: WIRE_VERSION })
   page.gauge('waypost_build_info', 'The software and wire protocol versions.', [[build, 1]])
 
-  const started = startedAtMs / 1_000
+  const startedAtSeconds = startedAtMs / 1_000
   page.gauge(
     'waypost_isolate_start_time_seconds',
     'Unix time at which this isolate handled its first request.',
-    [['', started]],
+    [['', startedAtSeconds]],
   )
 
   const { bits } = await admissionContext(c.env)
   page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [
     ['', bits(nowMs)],
   ])
+
   writeRequests(page)
   writeObjects(page, nowMs)
 
@@ -69,7 +72,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
     }
   }
 
-  return c.body(page.text, 200, { 'Content-Type': TYPE })
+  return c.body(page.text, 200, { 'Content-Type': CONTENT_TYPE })
 }
 
 function writeRequests(page: MetricsPage): void {
@@ -127,31 +130,41 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
     counters.callDurations,
   )
 
-  const perClass = (values: (of: string) => Readonly<Record<string, number>>, label: string) =>
-    objectClasses().flatMap((of) =>
-      Object.entries(values(of)).map(([value, number]): [Labels, number] => [
-        labels({ class: of, [label]: value }),
-        number,
-      ]),
-    )
-
-  const oneOf = (words: readonly string[], word: string) =>
-    Object.fromEntries(words.map((each) => [each, each === word ? 1 : 0]))
   page.gauge(
     'waypost_breaker_state',
     'Circuit breaker state of each class. The current state has the value 1.',
-    perClass((of) => oneOf(BREAKER_STATES, breakersOf(of).state), 'state'),
+    perClass('state', (breakers) => markCurrent(BREAKER_STATES, breakers.state)),
   )
 
   page.gauge(
     'waypost_failing_objects',
     'Objects that failed recently, by the state of their circuit breakers.',
-    perClass((of) => breakersOf(of).objects(), 'state'),
+    perClass('state', (breakers) => breakers.objects()),
   )
 
   page.gauge(
     'waypost_dependency_health',
     'Health of each class. The current status has the value 1.',
-    perClass((of) => oneOf(HEALTHS, breakersOf(of).health(nowMs)), 'health'),
+    perClass('health', (breakers) => markCurrent(HEALTHS, breakers.health(nowMs))),
   )
+}
+
+type Gauges = Readonly<Record<string, number>>
+
+/** Returns one series for each class of objects and each key of its gauges. */
+function perClass(label: string, readGauges: (breakers: BreakerTable) => Gauges) {
+  const series: [Labels, number][] = []
+
+  for (const objectClass of objectClasses()) {
+    for (const [key, value] of Object.entries(readGauges(getBreakers(objectClass)))) {
+      series.push([labels({ class: objectClass, [label]: key }), value])
+    }
+  }
+
+  return series
+}
+
+/** Prometheus represents an enum as one gauge for each state, of which the current one is 1. */
+function markCurrent(states: readonly string[], current: string): Gauges {
+  return Object.fromEntries(states.map((state) => [state, state === current ? 1 : 0]))
 }

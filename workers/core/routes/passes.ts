@@ -21,27 +21,42 @@ const Pass = s.object(
   'Pass',
 )
 
-const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
-  malformed: [
-    400,
-    `the body must have ${PASS_REQUEST_BYTES} bytes, or ${EPHEMERAL_PASS_REQUEST_BYTES} for an ephemeral identity: challenge, proof of work, public key, signature`,
-  ],
-  'wrong-key': [403, 'the key is not that of the peer'],
-  'wrong-signature': [403, 'the signature is wrong; sign this challenge, origin and network'],
-  'wrong-proof-of-work': [
-    403,
-    'the proof of work is wrong; make it for this challenge, network, origin and key',
-  ],
-  foreign: [
-    403,
-    'the challenge is for another origin, network or use; get one from GET /v1/bootstrap',
-  ],
-  forged: [403, 'the challenge was not made by this edge; get one from GET /v1/bootstrap'],
-  expired: [
-    410,
-    'the challenge has expired, or this address now needs proof of work; get a new one from GET /v1/bootstrap',
-  ],
-  spent: [409, 'the challenge was used already; get a new one from GET /v1/bootstrap'],
+interface PassError {
+  readonly status: ErrorStatus
+  readonly message: string
+}
+
+const ERRORS: Readonly<Record<AdmissionRefusal, PassError>> = {
+  malformed: {
+    status: 400,
+    message: `the body must have ${PASS_REQUEST_BYTES} bytes, or ${EPHEMERAL_PASS_REQUEST_BYTES} for an ephemeral identity: challenge, proof of work, public key, signature`,
+  },
+  'wrong-key': { status: 403, message: 'the key is not that of the peer' },
+  'wrong-signature': {
+    status: 403,
+    message: 'the signature is wrong; sign this challenge, origin and network',
+  },
+  'wrong-proof-of-work': {
+    status: 403,
+    message: 'the proof of work is wrong; make it for this challenge, network, origin and key',
+  },
+  foreign: {
+    status: 403,
+    message: 'the challenge is for another origin, network or use; get one from GET /v1/bootstrap',
+  },
+  forged: {
+    status: 403,
+    message: 'the challenge was not made by this edge; get one from GET /v1/bootstrap',
+  },
+  expired: {
+    status: 410,
+    message:
+      'the challenge has expired, or this address now needs proof of work; get a new one from GET /v1/bootstrap',
+  },
+  spent: {
+    status: 409,
+    message: 'the challenge was used already; get a new one from GET /v1/bootstrap',
+  },
 }
 
 export const passRoutes: Routes = {
@@ -77,7 +92,8 @@ export const passRoutes: Routes = {
 async function servePass(c: EdgeContext): Promise<Response> {
   const issued = await issuePass(c, c.get('bytes'))
   if (typeof issued === 'string') {
-    return refuse(c, ERRORS[issued][0], issued, ERRORS[issued][1])
+    const { status, message } = ERRORS[issued]
+    return refuse(c, status, issued, message)
   }
 
   const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
@@ -86,6 +102,7 @@ async function servePass(c: EdgeContext): Promise<Response> {
   }
 
   counters.passes.add('')
+
   const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
   return c.json(answer)
 }

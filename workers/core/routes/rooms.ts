@@ -17,20 +17,6 @@ import { cfOf, regionOf } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
-async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
-  const { latitude, longitude, asn } = cfOf(c.req.raw)
-  const mac =
-    typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
-  const [high = 0, middle = 0, low = 0] = mac
-  const origin = encodeOrigin({
-    cell: cellOf(Number(latitude), Number(longitude)),
-    network: (high << 16) | (middle << 8) | low,
-    joinedAtSeconds: Math.floor(Date.now() / 1_000),
-  })
-
-  return { ...join, metadata: concat([origin, join.metadata]) }
-}
-
 const path = {
   room: s.described('The name of the room, which can be any single line of text', s.roomName),
 }
@@ -45,7 +31,7 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   query,
   errors: { 400: ['bad-name'] },
   handler: joinRoom,
-  objectOf: roomOf,
+  objectOf: getRoom,
   onDenied: revokeMembership,
 })
 
@@ -57,28 +43,50 @@ function revokeMembership(c: EdgeContext): void {
   const { peer, session, stay } = c.get('join')
   const hasBeenInRoom = stay !== undefined && stay.position > 0
   if (hasBeenInRoom) {
-    c.executionCtx.waitUntil(roomOf(c).revoke({ peer, session }))
+    c.executionCtx.waitUntil(getRoom(c).revoke({ peer, session }))
   }
 }
 
 async function joinRoom(c: EdgeContext): Promise<Response> {
   const room = c.req.param('room') ?? ''
   const join = room.startsWith(GROUP_PREFIX) ? await withOrigin(c, c.get('join')) : c.get('join')
-  const newPass = c.get('newPass')
-  const headers = {
+
+  const headers: Record<string, string> = {
     [JOIN_HEADER]: toBase64url(encode(join)),
     [REGION_HEADER]: regionOf(c.req.raw),
-    ...(newPass !== undefined && { [NEW_PASS_HEADER]: newPass }),
   }
 
-  return roomOf(c).fetch(await socketRequest(c, headers))
+  const newPass = c.get('newPass')
+  if (newPass !== undefined) {
+    headers[NEW_PASS_HEADER] = newPass
+  }
+
+  return getRoom(c).fetch(await socketRequest(c, headers))
+}
+
+/** Puts the member's coarse location, provider and time of joining in front of its metadata. */
+async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
+  const { latitude, longitude, asn } = cfOf(c.req.raw)
+
+  // Members can tell whether they share a provider, but not which one it is.
+  const providerHash =
+    typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
+  const [high = 0, middle = 0, low = 0] = providerHash
+
+  const origin = encodeOrigin({
+    cell: cellOf(Number(latitude), Number(longitude)),
+    network: (high << 16) | (middle << 8) | low,
+    joinedAtSeconds: Math.floor(Date.now() / 1_000),
+  })
+
+  return { ...join, metadata: concat([origin, join.metadata]) }
 }
 
 /**
  * Cloudflare reads the location hint only when it creates the object. Without a hint, the room is
  * created near its first member.
  */
-function roomOf(c: EdgeContext): RoomStub {
+function getRoom(c: EdgeContext): RoomStub {
   const locationHint = c.get('settings').ROOM_REGION
   const name = roomObjectName(c.get('network'), c.req.param('room') ?? '')
   return c.env.ROOMS.getByName(name, locationHint === '' ? undefined : { locationHint })

@@ -30,10 +30,9 @@ export async function passSocket(
   setSocketCaller(url, c.get('compat').client)
 
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
-  return refuseIfFull(
-    c,
-    await objects.getByName(roomObjectName(c.get('network'), name)).fetch(request),
-  )
+  const object = objects.getByName(roomObjectName(c.get('network'), name))
+
+  return refuseIfFull(c, await object.fetch(request))
 }
 
 /** Turns an object's status 503 into a refusal that the client understands. */
@@ -104,7 +103,7 @@ export function socketRoute(
  */
 export async function socketRequest(
   c: EdgeContext,
-  own: Readonly<Record<string, string>>,
+  extraHeaders: Readonly<Record<string, string>>,
 ): Promise<Request> {
   const url = new URL(c.req.url)
   setSocketCaller(url, {
@@ -115,7 +114,7 @@ export async function socketRequest(
   })
 
   const headers = {
-    ...own,
+    ...extraHeaders,
     ...leaseHeader(c.get('lease')),
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': SUBPROTOCOL,

@@ -17,8 +17,8 @@ import { refuse } from '../refusal.ts'
 import { regionOf } from '../region.ts'
 import * as s from '../schema.ts'
 import {
-  cloudflareServers,
   coturnServer,
+  fetchCloudflareServers,
   hasTurnProvider,
   rankTurnServers,
   type UpstreamFailure,
@@ -30,6 +30,26 @@ const TURN_BUCKETS_MAX = 10_000
 /** Number of TURN servers that a connection starts with: the nearest one and a fallback. */
 const TURN_SERVERS_MAX = 2
 
+const Credentials = s.object(
+  {
+    iceServers: s.list(IceServerSchema),
+    turnServers: s.optional(
+      s.described(
+        'The servers in TURN_URLS, nearest first. Present only if there are several',
+        s.list(s.object({ host: s.text(), score: s.decimal, server: IceServerSchema })),
+      ),
+    ),
+    expiresAtMs: s.nullable(
+      s.described(
+        'When the credentials expire by the clock of the edge, or null if they do not',
+        s.ms,
+      ),
+    ),
+    lifetimeMs: s.nullable(s.described('How long the credentials remain valid', s.ms)),
+  },
+  'TurnCredentials',
+)
+
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
     summary: 'Get ICE servers, with credentials for TURN',
@@ -40,28 +60,7 @@ export const turnRoutes: Routes = {
     access: { right: 'join' },
     query: { network: s.networkName },
     responses: {
-      200: s.json(
-        'All ICE servers, including those from the bootstrap response',
-        s.object(
-          {
-            iceServers: s.list(IceServerSchema),
-            turnServers: s.optional(
-              s.described(
-                'The servers in TURN_URLS, nearest first. Present only if there are several',
-                s.list(s.object({ host: s.text(), score: s.decimal, server: IceServerSchema })),
-              ),
-            ),
-            expiresAtMs: s.nullable(
-              s.described(
-                'When the credentials expire by the clock of the edge, or null if they do not',
-                s.ms,
-              ),
-            ),
-            lifetimeMs: s.nullable(s.described('How long the credentials remain valid', s.ms)),
-          },
-          'TurnCredentials',
-        ),
-      ),
+      200: s.json('All ICE servers, including those from the bootstrap response', Credentials),
     },
     errors: { 502: ['turn-refused'], 503: ['turn-unavailable'] },
     handler: turn,
@@ -91,14 +90,10 @@ async function turn(c: EdgeContext): Promise<Response> {
   }
 
   const lifetimeMs = fixedLimits({ TURN_LIFETIME_MS }, c.env).TURN_LIFETIME_MS
-  const issued = await serversOf(c, nowMs + lifetimeMs)
+  const issued = await issueCredentials(c, nowMs + lifetimeMs)
   if (issued === 'turn-refused') {
-    return refuse(
-      c,
-      502,
-      issued,
-      'the TURN service refused to issue credentials; check TURN_KEY_ID and its token',
-    )
+    const message = 'the TURN service refused to issue credentials; check TURN_KEY_ID and its token'
+    return refuse(c, 502, issued, message)
   }
 
   if (issued === 'turn-unavailable') {
@@ -109,7 +104,7 @@ async function turn(c: EdgeContext): Promise<Response> {
 
   const body: TurnCredentials = {
     ...issued,
-    iceServers: merged(configured, issued.iceServers),
+    iceServers: mergeServers(configured, issued.iceServers),
     expiresAtMs: nowMs + lifetimeMs,
     lifetimeMs,
   }
@@ -117,7 +112,7 @@ async function turn(c: EdgeContext): Promise<Response> {
   return c.json(body)
 }
 
-async function serversOf(
+async function issueCredentials(
   c: EdgeContext,
   expiresAtMs: number,
 ): Promise<Pick<TurnCredentials, 'iceServers' | 'turnServers'> | UpstreamFailure> {
@@ -125,7 +120,7 @@ async function serversOf(
   const { subject } = c.get('pass')
 
   if (settings.TURN_URLS.length === 0) {
-    const iceServers = await cloudflareServers(c.env, c.get('userId') ?? peerIdText(subject))
+    const iceServers = await fetchCloudflareServers(c.env, c.get('userId') ?? peerIdText(subject))
     return typeof iceServers === 'string' ? iceServers : { iceServers }
   }
 
@@ -142,27 +137,28 @@ async function serversOf(
     server: { ...server, urls },
   }))
 
-  return { iceServers: [server], ...(ranked.length > 1 && { turnServers }) }
+  const iceServers = [server]
+  return ranked.length > 1 ? { iceServers, turnServers } : { iceServers }
 }
 
-const urlsOf = ({ urls }: IceServer): readonly string[] =>
-  typeof urls === 'string' ? [urls] : urls
+function listUrls({ urls }: IceServer): readonly string[] {
+  return typeof urls === 'string' ? [urls] : urls
+}
 
 /**
  * Merges two lists of ICE servers. Duplicate STUN servers are removed, because browsers query every
  * server in the list.
  */
-function merged(
+function mergeServers(
   configured: readonly IceServer[],
   issued: readonly IceServer[],
 ): readonly IceServer[] {
-  const known = new Set(configured.flatMap(urlsOf))
-  const more = issued
-    .map((server) => ({
-      ...server,
-      urls: urlsOf(server).filter((url) => !(url.startsWith('stun') && known.has(url))),
-    }))
+  const known = new Set(configured.flatMap(listUrls))
+  const isNew = (url: string) => !(url.startsWith('stun') && known.has(url))
+
+  const additional = issued
+    .map((server) => ({ ...server, urls: listUrls(server).filter(isNew) }))
     .filter(({ urls }) => urls.length > 0)
 
-  return [...configured, ...more]
+  return [...configured, ...additional]
 }

@@ -5,6 +5,8 @@ import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'
 
+const PORT_MAX = 65_535
+/** An IPv6 address in brackets or any other host, and an optional port, which is captured. */
 const HOST_AND_PORT = String.raw`(?:\[[0-9a-f:.]+\]|[^\s[\]/?#@:]+)(?::(\d{1,5}))?`
 const STUN = new RegExp(`^stuns?:${HOST_AND_PORT}$`, 'i')
 const TURN = new RegExp(`^turns?:${HOST_AND_PORT}(?:\\?transport=(?:udp|tcp))?$`, 'i')
@@ -25,12 +27,17 @@ export function parseNamedIceServers(value: unknown): readonly IceServer[] | und
 function isValidIceServer({ urls, username, credential, ...unknown }: IceServer): boolean {
   const hasCredentials = Boolean(username && credential)
   const isValid = (url: string) => isStunUrl(url) || (hasCredentials && isTurnUrl(url))
+
   return [urls].flat().every(isValid) && Object.keys(unknown).length === 0
 }
 
 function matchesWithValidPort(match: RegExpExecArray | null): boolean {
-  const port = match?.[1]
-  return match !== null && (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535))
+  if (match === null) {
+    return false
+  }
+
+  const [, port] = match
+  return port === undefined || (Number(port) >= 1 && Number(port) <= PORT_MAX)
 }
 
 /**
@@ -43,7 +50,10 @@ export function parseCollector(text: string): string | undefined {
   }
 
   const { protocol = '', username, password } = URL.parse(text) ?? {}
-  return /^https?:$/.test(protocol) && !username && !password ? text : undefined
+  const isHttp = protocol === 'http:' || protocol === 'https:'
+  const hasCredentials = Boolean(username || password)
+
+  return isHttp && !hasCredentials ? text : undefined
 }
 
 export function parseShare(text: string): number | undefined {
@@ -61,9 +71,9 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
   }
 
   const headers = parseJsonFields(text) as Record<string, string> | undefined
-  const hasTexts =
-    headers !== undefined && Object.values(headers).every((each) => typeof each === 'string')
-  if (hasTexts && unlessThrown(() => new Headers(headers))) {
+  const hasOnlyStrings =
+    headers !== undefined && Object.values(headers).every((value) => typeof value === 'string')
+  if (hasOnlyStrings && unlessThrown(() => new Headers(headers))) {
     return headers
   }
 
@@ -72,7 +82,9 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
 
 export function parseTurnRegions(text: string): ReadonlyMap<string, Region> | undefined {
   const regions = new Map<string, Region>()
-  for (const entry of text === '' ? [] : text.split(',')) {
+  const entries = text === '' ? [] : text.split(',')
+
+  for (const entry of entries) {
     const [, host, region = ''] = /^\s*([^\s=]+)=(\w+)\s*$/.exec(entry) ?? []
     if (host === undefined || !isRegion(region)) {
       return undefined

@@ -46,10 +46,13 @@ import {
   parseTurnUrls,
 } from './parsers.ts'
 
-const rate = (description: string, perSecond: number) =>
-  integer(description, { default: perSecond, min: 0, max: 1_000_000 })
-const allowed = (names: string) =>
-  `must be ${names}, separated by commas, with ! before either all of them or none`
+function rateSetting(description: string, perSecond: number) {
+  return integer(description, { default: perSecond, min: 0, max: 1_000_000 })
+}
+
+function allowListRule(names: string): string {
+  return `must be ${names}, separated by commas, with ! before either all of them or none`
+}
 
 /**
  * Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect
@@ -63,7 +66,9 @@ const NETWORKS = text<readonly string[]>(
   'must be names of networks, separated by commas, each with an optional * at its end',
   (raw) => {
     const patterns = raw.match(/[^\s,]+/g) ?? []
-    return patterns.every((each) => isNetworkName(each.replace(/\*$/, 'x'))) ? patterns : undefined
+    // A pattern is valid if a name that it matches is.
+    const isValid = (pattern: string) => isNetworkName(pattern.replace(/\*$/, 'x'))
+    return patterns.every(isValid) ? patterns : undefined
   },
 )
 
@@ -103,12 +108,12 @@ export const SETTINGS = {
   BUDGET_SCALE,
   // Many users in an office or on a mobile network can share one address. A page makes four
   // requests when it loads, and then one a minute.
-  RATE_ADDRESS_PER_SECOND: rate(
+  RATE_ADDRESS_PER_SECOND: rateSetting(
     'Rate limit per IP address and isolate, with a burst of ten seconds. 0 disables it',
     100,
   ),
   // At the default rate, handling the requests uses about a quarter of a CPU core.
-  OVERLOAD_REQUESTS_PER_SECOND: rate(
+  OVERLOAD_REQUESTS_PER_SECOND: rateSetting(
     'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,
   ),
@@ -138,13 +143,13 @@ export const SETTINGS = {
   COUNTRIES: text(
     'Countries to allow, as two-letter codes separated by commas. Prefix each with `!` to deny them instead',
     '',
-    allowed('countries, of two capital letters each'),
+    allowListRule('countries, of two capital letters each'),
     (raw) => parseAllowed(raw, isCountry),
   ),
   ASNS: text(
     'Autonomous system numbers to allow, separated by commas. Prefix each with `!` to deny them instead',
     '',
-    allowed('numbers of autonomous systems'),
+    allowListRule('numbers of autonomous systems'),
     (raw) => parseAllowed(raw, isAsn),
   ),
 
@@ -190,11 +195,11 @@ export const SETTINGS = {
   // Secrets.
   PASS_SECRET: secret(
     'Key that signs passes: at least 32 random characters. Without it, the edge [generates and stores one](operations.md#secrets)',
-    optionalText,
+    parseOptionalSecret,
   ),
   PASS_SECRET_PREVIOUS: secret(
     'The previous `PASS_SECRET`. Keep it for an hour after a rotation, so that existing passes stay valid',
-    optionalText,
+    parseOptionalSecret,
   ),
   ADMIN_TOKEN: secret(
     'Token for the admin routes: at least 32 random ASCII characters. Without it, those routes are disabled',
@@ -214,7 +219,10 @@ export type Settings = ValuesOf<typeof SETTINGS>
 
 const NAMES = Object.keys(SETTINGS) as (keyof RawCoreSettings)[]
 
-const settingsOf = memoized(NAMES, (raw: RawCoreSettings): Settings => readSettings(SETTINGS, raw))
+const parseSettings = memoized(
+  NAMES,
+  (raw: RawCoreSettings): Settings => readSettings(SETTINGS, raw),
+)
 let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undefined
 
 /**
@@ -224,7 +232,7 @@ let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undef
  */
 export function settings(raw: RawCoreSettings): Settings {
   if (last?.raw !== raw) {
-    last = { raw, settings: settingsOf(raw) }
+    last = { raw, settings: parseSettings(raw) }
   }
 
   return last.settings
@@ -272,18 +280,19 @@ export function turnProblem(settings: TurnSettings): string | undefined {
   }
 
   if (keyId !== '' && token === '') {
-    return missing('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
+    return describeMissingSecret('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
   }
 
   if (urls.length > 0 && secret === '') {
-    return missing('TURN_URLS', 'TURN_SECRET')
+    return describeMissingSecret('TURN_URLS', 'TURN_SECRET')
   }
 
   return undefined
 }
 
-const missing = (name: string, secret: string) =>
-  `${name} is set, and ${secret} is not: \`npx wrangler secret put ${secret}\` sets it`
+function describeMissingSecret(name: string, secret: string): string {
+  return `${name} is set, and ${secret} is not: \`npx wrangler secret put ${secret}\` sets it`
+}
 
 /** HTTP headers carry only ASCII reliably, and lose the spaces at either end of a value. */
 function parseBearerToken(name: string, raw: string): string | undefined {
@@ -291,9 +300,10 @@ function parseBearerToken(name: string, raw: string): string | undefined {
     throw new RangeError(`${name} must be printable ASCII, without spaces at either end`)
   }
 
-  return optionalText(name, raw)
+  return parseOptionalSecret(name, raw)
 }
 
-function optionalText(name: string, raw: string): string | undefined {
+/** Checks a secret's strength, and returns its text. Returns undefined if it is not set. */
+function parseOptionalSecret(name: string, raw: string): string | undefined {
   return optionalSecret(name, raw) && raw
 }

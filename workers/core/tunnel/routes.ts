@@ -34,6 +34,7 @@ const TunnelledSocket = s.object({
   ),
   subprotocols: s.list(s.text({ pattern: '^[!-~]+$' })),
 })
+
 const query = { network: s.networkName }
 const keyHeader = {
   Authorization: s.described(
@@ -87,7 +88,7 @@ export const tunnelRoutes: Routes = {
 }
 
 async function openTunnel(c: EdgeContext): Promise<Response> {
-  const upgrade = upgradeOf(c)
+  const upgrade = buildUpgrade(c)
   const response = upgrade && (await fetchUpgrade(c, upgrade))
   if (!response?.webSocket) {
     return refuseMalformed(c)
@@ -99,7 +100,7 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
 
 /** The socket is judged by this request's headers, since the tunnel's cookies may be outdated. */
 async function addSocket(c: EdgeContext): Promise<Response> {
-  const upgrade = upgradeOf(c)
+  const upgrade = buildUpgrade(c)
   const { socket } = presentedKey(c)
   if (upgrade === undefined || socket === GOODBYE) {
     return refuseMalformed(c)
@@ -114,7 +115,9 @@ const refuseMalformed = (c: EdgeContext) =>
 
 async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<Response> {
   const { cf } = c.req.raw
-  const response = await c.get('fetchSelf')(new Request(url, { headers, ...(cf && { cf }) }))
+  const fetchSelf = c.get('fetchSelf')
+
+  const response = await fetchSelf(new Request(url, cf ? { headers, cf } : { headers }))
   if (!response.webSocket) {
     await response.body?.cancel()
   }
@@ -126,7 +129,7 @@ async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<
  * Returns the request that the client's WebSocket would have made, or undefined if the path is not
  * below /v1/.
  */
-function upgradeOf(c: EdgeContext): Upgrade | undefined {
+function buildUpgrade(c: EdgeContext): Upgrade | undefined {
   const { raw } = c.req
   const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
@@ -149,16 +152,23 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
 
   return {
     socket: webSocket as WebSocket,
-    key: await keyOf(c, id),
-    connect: async (request) => (await fetchUpgrade(c, request)).webSocket,
+    key: await signTunnelKey(c, id),
+    async connect(request) {
+      const response = await fetchUpgrade(c, request)
+      return response.webSocket
+    },
     waitUntil: (promise) => c.executionCtx.waitUntil(promise),
   }
 }
 
+/** Captures the whole key, the tunnel's id within that key, and the socket's number. */
+const AUTHORIZATION = /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/
+
+/** All fields are empty if the header is malformed. */
 function presentedKey(c: EdgeContext): { key: string; id: string; socket: string } {
-  const [, key = '', id = '', socket = ''] =
-    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/.exec(c.req.header('Authorization') ?? '') ??
-    []
+  const header = c.req.header('Authorization') ?? ''
+  const [, key = '', id = '', socket = ''] = AUTHORIZATION.exec(header) ?? []
+
   return { key, id, socket }
 }
 
@@ -167,7 +177,9 @@ const refuseClosed = (c: EdgeContext) =>
 
 async function checkKey(c: EdgeContext): Promise<Response | undefined> {
   const { key, id } = presentedKey(c)
-  return equalMacs(utf8(key), utf8(await keyOf(c, id))) ? undefined : refuseClosed(c)
+  const expected = await signTunnelKey(c, id)
+
+  return equalMacs(utf8(key), utf8(expected)) ? undefined : refuseClosed(c)
 }
 
 function postEvents(c: EdgeContext): Promise<Response> {
@@ -190,7 +202,7 @@ async function forward(c: EdgeContext, message: InboxMessage): Promise<Response>
  * The key is signed, so that a request with a forged key cannot create an object. It expires when a
  * deploy changes who is admitted, because the tunnel would still open sockets under the old rules.
  */
-async function keyOf(c: EdgeContext, id: string): Promise<string> {
+async function signTunnelKey(c: EdgeContext, id: string): Promise<string> {
   const mac = await keyedHash(c.env, `tunnel ${id} ${admissionFingerprint(c.env)}`)
   return `${id}.${toBase64url(mac)}`
 }

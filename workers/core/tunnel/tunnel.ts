@@ -47,6 +47,7 @@ export interface Inbox {
 interface CarriedSocket {
   /** Undefined while the socket is being opened. */
   webSocket?: WebSocket
+  /** Splits the text of the client's POST requests into events. */
   readonly posted: LineSplitter
 }
 
@@ -100,7 +101,7 @@ export class Tunnel {
     } else if ('isGoodbye' in message) {
       this.#close(CLOSE_NORMAL)
     } else if ('text' in message) {
-      this.#read(message.socket, message.text)
+      this.#forwardPosted(message.socket, message.text)
     } else {
       void this.#open(message.socket, message.upgrade)
     }
@@ -144,7 +145,7 @@ export class Tunnel {
     carried.webSocket = webSocket
     webSocket.addEventListener('message', ({ data }) => {
       const message = typeof data === 'string' ? data : new Uint8Array(data)
-      this.#write({ socket: number, message })
+      this.#sendToClient({ socket: number, message })
     })
 
     const closed = ({ code, reason } = BROKEN) => {
@@ -158,11 +159,12 @@ export class Tunnel {
     webSocket.addEventListener('error', () => closed())
 
     if (this.#inbox !== undefined) {
-      this.#write({ socket: number, key: this.#inbox.key })
+      this.#sendToClient({ socket: number, key: this.#inbox.key })
     }
   }
 
-  #read(number: number, text: string): void {
+  /** Passes the events that the client has posted on to one of its sockets. */
+  #forwardPosted(number: number, text: string): void {
     const carried = this.#sockets.get(number)
     if (carried?.webSocket === undefined) {
       return // The request has crossed the socket's close event.
@@ -170,6 +172,7 @@ export class Tunnel {
 
     let hasPinged = false
     for (const line of carried.posted.push(text)) {
+      // Anything other than a message is a close event or malformed, and ends the socket.
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event)) {
         const code = event !== undefined && 'code' in event ? event.code : undefined
@@ -178,11 +181,13 @@ export class Tunnel {
 
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
       // most one per request.
-      if (event.message === KEEP_ALIVE_PING && hasPinged) {
-        continue
-      }
+      if (event.message === KEEP_ALIVE_PING) {
+        if (hasPinged) {
+          continue
+        }
 
-      hasPinged ||= event.message === KEEP_ALIVE_PING
+        hasPinged = true
+      }
 
       try {
         carried.webSocket.send(event.message as string | Uint8Array<ArrayBuffer>)
@@ -195,10 +200,11 @@ export class Tunnel {
       return this.#closeSocket(number)
     }
 
-    this.#account()
+    this.#updateBufferedTotal()
   }
 
-  #write(event: TunnelEvent): void {
+  /** Queues an event for the client. */
+  #sendToClient(event: TunnelEvent): void {
     if (this.#state !== 'open') {
       return this.#close()
     }
@@ -206,7 +212,7 @@ export class Tunnel {
     const text = `data: ${encodeEvent(event)}\n`
     this.#unread.push(text)
     this.#unreadLength += text.length
-    this.#account()
+    this.#updateBufferedTotal()
     this.#wakeReader()
   }
 
@@ -238,7 +244,7 @@ export class Tunnel {
     }
 
     this.#unreadLength -= text.length
-    this.#account()
+    this.#updateBufferedTotal()
     controller.enqueue(utf8(text))
   }
 
@@ -250,7 +256,7 @@ export class Tunnel {
     const isLeaving = code === CLOSE_NORMAL || code === CLOSE_REVOKED
     closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? code : CLOSE_RECONNECTING)
     this.#sockets.delete(number)
-    this.#write({ socket: number, ...event })
+    this.#sendToClient({ socket: number, ...event })
 
     if (this.#sockets.size === 0) {
       this.#close()
@@ -268,7 +274,7 @@ export class Tunnel {
     this.#sockets.clear()
     closeIfOpen(this.#inbox?.socket, CLOSE_NORMAL)
 
-    this.#account()
+    this.#updateBufferedTotal()
     this.#wakeReader()
   }
 
@@ -276,22 +282,23 @@ export class Tunnel {
    * Updates the buffer accounting. If the isolate has buffered too much, evicts the tunnels that
    * have been behind the longest.
    */
-  #account(): void {
-    let held = this.#unreadLength
+  #updateBufferedTotal(): void {
+    let buffered = this.#unreadLength
     for (const { posted } of this.#sockets.values()) {
-      held += posted.held
+      buffered += posted.held
     }
 
-    bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
+    bufferedTotal += buffered - (bufferedByTunnel.get(this) ?? 0)
 
-    if (held === 0) {
+    if (buffered === 0) {
       bufferedByTunnel.delete(this)
     } else {
-      bufferedByTunnel.set(this, held)
+      bufferedByTunnel.set(this, buffered)
     }
 
     if (bufferedTotal > TUNNELS_HELD_MAX) {
-      ;(bufferedByTunnel.keys().next().value as Tunnel).#evict()
+      const longestBehind = bufferedByTunnel.keys().next().value as Tunnel
+      longestBehind.#evict()
     }
   }
 
@@ -330,7 +337,7 @@ export class Tunnel {
       posted.clear()
     }
 
-    this.#account()
+    this.#updateBufferedTotal()
   }
 }
 

@@ -37,11 +37,13 @@ export function rankTurnServers(
   regions: ReadonlyMap<string, Region>,
   peer: { readonly id: string; readonly region: Region | undefined },
 ): readonly RankedServer[] {
-  return rendezvousOrder([...new Set(urls.map(hostOf))], peer.id)
+  const hosts = [...new Set(urls.map(parseHost))]
+
+  return rendezvousOrder(hosts, peer.id)
     .map((host) => ({
       host,
       score: relayScore({ region: regions.get(host) }, peer.region),
-      urls: urls.filter((url) => hostOf(url) === host),
+      urls: urls.filter((url) => parseHost(url) === host),
     }))
     .sort((one, other) => other.score - one.score)
     .slice(0, TURN_SERVERS_NAMED)
@@ -51,14 +53,9 @@ export function rankTurnServers(
  * Extracts the host from a URL such as `turns:host:443?transport=tcp`. URLs with the same host
  * count as one server.
  */
-function hostOf(url: string): string {
+function parseHost(url: string): string {
   return /^turns?:(\[[^\]]*\]|[^:?]*)/i.exec(url)?.[1]?.toLowerCase() ?? url
 }
-
-// Gets credentials from Cloudflare's TURN service with the deployment's key: POST
-// turn/keys/:id/credentials/generate-ice-servers
-// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). The details of a failure
-// are not passed on to peers.
 
 /**
  * `turn-refused` means that the service rejected our request, and `turn-unavailable` that it is
@@ -69,16 +66,21 @@ export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 const IDENTIFIER_LENGTH_MAX = 128
 
 /**
+ * Gets credentials from Cloudflare's TURN service with the deployment's key
+ * (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). The details of a failure
+ * are not passed on to peers.
+ *
  * Cloudflare's analytics attribute the traffic of these credentials to `holder`. That is a plain
  * id, so that the operator can ban it. Cloudflare runs the edge, and sees the id there anyway.
  */
-export async function cloudflareServers(
+export async function fetchCloudflareServers(
   env: Env,
   holder: string,
 ): Promise<readonly IceServer[] | UpstreamFailure> {
   const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token } = settings(env)
   const limits = fixedLimits({ TURN_API_BASE, TURN_LIFETIME_MS }, env)
   const address = turnCredentialsUrl(limits.TURN_API_BASE, keyId)
+
   let response: Response
   let body: Uint8Array | undefined
 
@@ -108,9 +110,12 @@ export async function cloudflareServers(
     return 'turn-refused'
   }
 
-  const servers = parseIceServers(parseJsonFields(new TextDecoder().decode(body))?.iceServers)
-  const usable = servers?.map(withoutBlocked).filter(({ urls }) => urls.length > 0) ?? []
-  return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
+  const fields = parseJsonFields(new TextDecoder().decode(body))
+  const servers = parseIceServers(fields?.iceServers) ?? []
+  const usable = servers.map(withoutBlocked).filter(({ urls }) => urls.length > 0)
+
+  const hasCredentials = usable.some(({ username, credential }) => username && credential)
+  return hasCredentials ? usable : 'turn-refused'
 }
 
 /**
@@ -121,16 +126,15 @@ function withoutBlocked(server: IceServer): IceServer {
   return { ...server, urls: [server.urls].flat().filter((url) => !/:53(\?|$)/.test(url)) }
 }
 
-// Creates credentials that a TURN server can verify without calling us ("TURN REST",
-// draft-uberti-behave-turn-rest-00; coturn calls it use-auth-secret). The user name consists of the
-// expiry time and a label, and the password is the HMAC-SHA1 of the user name.
-
 // Domain separation, so that a label in a TURN server's log cannot be reused elsewhere.
 const LABEL = 'waypost/1 turn label'
 const LABEL_BYTES = 8
 
 /**
- * Returns an ICE server entry for the peer `subject`. The TURN server does not learn the peer's id.
+ * Creates credentials that a TURN server can verify without calling us ("TURN REST",
+ * draft-uberti-behave-turn-rest-00; coturn calls it use-auth-secret). The user name consists of the
+ * expiry time and a label, and the password is the HMAC-SHA1 of the user name. The TURN server does
+ * not learn the id of the peer `subject`.
  */
 export async function coturnServer(
   urls: readonly string[],
@@ -138,8 +142,10 @@ export async function coturnServer(
   subject: Uint8Array,
   expiresAtMs: number,
 ): Promise<IceServer> {
-  const username = `${Math.floor(expiresAtMs / 1_000)}:${await labelOf(secret, subject)}`
+  const label = await deriveLabel(secret, subject)
+  const username = `${Math.floor(expiresAtMs / 1_000)}:${label}`
   const mac = await hmac('SHA-1', secret, utf8(username))
+
   return { urls, username, credential: btoa(String.fromCharCode(...mac)) }
 }
 
@@ -147,7 +153,7 @@ export async function coturnServer(
  * Returns a stable label for a peer, so that the TURN server can apply per-user quotas. Without the
  * secret, the label cannot be linked to the peer.
  */
-async function labelOf(secret: string, subject: Uint8Array): Promise<string> {
+async function deriveLabel(secret: string, subject: Uint8Array): Promise<string> {
   const digest = await hmac('SHA-256', secret, concat([utf8(LABEL), subject]))
   return toHex(digest.subarray(0, LABEL_BYTES))
 }
@@ -158,13 +164,8 @@ export async function hmac(
   bytes: Uint8Array,
 ): Promise<Uint8Array> {
   const algorithm = { name: 'HMAC', hash }
-  const key = await crypto.subtle.importKey(
-    'raw',
-    new TextEncoder().encode(secret),
-    algorithm,
-    false,
-    ['sign'],
-  )
+  const keyBytes = new TextEncoder().encode(secret)
+  const key = await crypto.subtle.importKey('raw', keyBytes, algorithm, false, ['sign'])
 
   return new Uint8Array(await crypto.subtle.sign(algorithm, key, bytes as Uint8Array<ArrayBuffer>))
 }
@@ -176,14 +177,17 @@ export async function hmac(
 export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
   return servers.flatMap(({ urls }) => {
     const stun = [urls].flat().filter(isStunUrl)
-    return stun.length === 0 ? [] : [{ urls: typeof urls === 'string' ? urls : stun }]
+    if (stun.length === 0) {
+      return []
+    }
+
+    return [{ urls: typeof urls === 'string' ? urls : stun }]
   })
 }
 
 export function hasTurn(settings: Settings): boolean {
-  return (
-    hasTurnProvider(settings) || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
-  )
+  const configuredUrls = settings.ICE_SERVERS.flatMap(({ urls }) => urls)
+  return hasTurnProvider(settings) || configuredUrls.some(isTurnUrl)
 }
 
 /**

@@ -1,0 +1,108 @@
+// The base class of the Durable Objects that clients connect to. It passes the platform's socket
+// events on to the object's `Sockets`.
+
+import type { RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { EdgeObject, tracedFetch } from './edge-object.ts'
+import type { Refusal } from './feature.ts'
+import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets, Upgrade } from './sockets.ts'
+
+/** What leased-sockets.ts adds to `Sockets`. */
+interface Leases {
+  closeExpired(): void
+  renew(id: string, lease: Lease): Promise<boolean>
+}
+
+/** Only the Worker calls `fetch`, after it has admitted the client. */
+export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
+  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
+    SocketHolder &
+    Partial<Leases>
+  /**
+   * The name used in the object's trace spans. The name of the class itself does not survive
+   * minification.
+   */
+  protected abstract readonly className: string
+
+  /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
+  protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
+
+  /** Called when a new socket is refused for any reason. */
+  protected onRefused(_refusal: Refusal): void {}
+
+  /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
+  override fetch(request: Request): Response | Promise<Response> {
+    return tracedFetch(this.ctx, this.env, this.className, request, () => this.#open(request))
+  }
+
+  #open(request: Request): Response | Promise<Response> {
+    this.sockets.closeExpired?.()
+
+    const upgrade = new Upgrade(request)
+    const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
+
+    // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
+    // and then closed if the client is banned.
+    const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
+
+    return andThen(ban, (refusal) => {
+      const accepting = refusal ?? this.accept(upgrade)
+      return andThen(accepting, (result) => this.#respond(upgrade, result))
+    })
+  }
+
+  #respond(upgrade: Upgrade, result: AcceptResult): Response {
+    if (result instanceof Response) {
+      return result
+    }
+
+    if (result !== undefined) {
+      this.onRefused(result)
+      upgrade.refuse(result)
+    }
+
+    return upgrade.response()
+  }
+
+  override webSocketClose(
+    socket: WebSocket,
+    code: number,
+    reason: string,
+    wasClean: boolean,
+  ): void {
+    this.sockets.closeExpired?.()
+    this.sockets.closed(socket, code, reason, wasClean)
+  }
+
+  override webSocketError(socket: WebSocket): void {
+    this.webSocketClose(socket, ABNORMAL_CLOSURE, '', false)
+  }
+
+  /**
+   * Called by the Worker, after it has checked a client's access again. Resolves to false if the
+   * token has been revoked, which the Worker may not know yet.
+   */
+  async renewLease(id: string, lease: Lease): Promise<boolean> {
+    return (await this.sockets.renew?.(id, lease)) ?? true
+  }
+
+  hasSocketsOf(userId: string): boolean {
+    return this.sockets.hasSocketsOf(userId)
+  }
+
+  recheckSockets(user: RevokedUser): boolean | Promise<boolean> {
+    return this.sockets.recheckSockets(user)
+  }
+}
+
+/** A custom response, a refusal, or undefined if the socket was accepted. */
+export type AcceptResult = Response | Refusal | undefined
+
+/** Like `then`, but calls `next` synchronously if the value is not a promise. */
+function andThen<In, Out>(
+  value: In | Promise<In>,
+  next: (value: In) => Out | Promise<Out>,
+): Out | Promise<Out> {
+  return value instanceof Promise ? value.then(next) : next(value)
+}

@@ -1,0 +1,92 @@
+// The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts).
+// The platform delays each response until earlier writes are durable, so no approved charge is lost
+// in a restart.
+
+import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
+import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  type Amount,
+  type Cost,
+  type Draw,
+  Ledger,
+  type LedgerState,
+  type Refill,
+} from '../../protocol/core/edge/budget/machine.ts'
+
+const KEY = 'ledger'
+/**
+ * A status check performs a write if the last write is older than this interval, because that is
+ * the only way to find out whether Cloudflare still accepts writes. Under `waypost serve`, writes
+ * are free and a disk can fill up at any time, so every check writes.
+ */
+const WRITE_CHECK_MS = 10 * 60_000
+
+interface Stored {
+  readonly state: LedgerState
+  readonly savedAtMs: number
+}
+
+export class StoredBudget implements BudgetService {
+  readonly #kv: SyncKvStorage
+  readonly #ledger: Ledger
+  readonly #writeCheckMs: number
+  #savedAtMs: number
+
+  constructor(
+    ctx: DurableObjectState,
+    env: { readonly BUDGET_SCALE?: string; readonly SELF_HOSTED?: string },
+  ) {
+    this.#writeCheckMs = env.SELF_HOSTED ? 0 : WRITE_CHECK_MS
+    this.#kv = ctx.storage.kv
+
+    const stored = this.#kv.get<Stored>(KEY)
+    this.#ledger = new Ledger(BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE), stored?.state)
+    this.#savedAtMs = stored?.savedAtMs ?? 0
+  }
+
+  draw(payer: number, cost: Cost, advance: Amount): Draw {
+    const draw = this.#ledger.draw(payer, cost, advance, Date.now())
+    if ('advance' in draw) {
+      this.#save()
+    }
+
+    return draw
+  }
+
+  refillReserve(payer: number, refill: Refill): void {
+    if (this.#ledger.refillReserve(payer, refill, Date.now())) {
+      this.#save()
+    }
+  }
+
+  release(bytes: number): void {
+    this.#ledger.release(bytes)
+    this.#save()
+  }
+
+  restored(bytes: number): void {
+    this.#ledger.restored(bytes, Date.now())
+    this.#save()
+  }
+
+  status(): BudgetStatus {
+    const exhausted = this.#ledger.exhausted(Date.now())
+    if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) {
+      this.#save()
+    }
+
+    return {
+      exhausted,
+      payerShare: this.#ledger.payerShare(Date.now()),
+      today: this.#ledger.state.total,
+      storedBytes: this.#ledger.storedBytes,
+    }
+  }
+
+  #save(): void {
+    // If the write fails, the next status check retries the write and reports the failure.
+    this.#savedAtMs = 0
+    this.#kv.put<Stored>(KEY, { state: this.#ledger.state, savedAtMs: Date.now() })
+    this.#savedAtMs = Date.now()
+  }
+}

@@ -1,0 +1,81 @@
+// What the writes to a document cost its writers' storage budgets.
+//
+// An admin must be able to remove a member even if the budget is used up. So each entry that adds a
+// slot to the roster pays in advance for the removal of that slot.
+
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import {
+  type EntryKind,
+  KEY_ENVELOPE_BYTES,
+  type LogEntry,
+  parseLogEntry,
+} from '../../protocol/documents/entry.ts'
+import type { RosterChange, RosterSlot } from '../../protocol/documents/roster.ts'
+import { type LogStore, storedBytes } from './log-store.ts'
+
+/**
+ * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
+ * backup catalog.
+ */
+export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
+
+/** The roster entries that add a slot. */
+const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace', 'group']
+/** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
+const REMOVAL_BYTES = SIZES.signature + 256
+
+/**
+ * Each entry and each part of a blob takes one row. Each row costs two writes: one to insert it,
+ * and one to delete it or its envelopes later.
+ */
+export function storageCost(
+  entries: readonly LogEntry[],
+  parts: readonly Uint8Array[],
+  extra: Amount = NOTHING,
+): Amount {
+  return {
+    rows: 2 * (entries.length + parts.length) + extra.rows,
+    bytes: storedBytes(entries) + extra.bytes,
+  }
+}
+
+/** Returns what a run of roster entries pays in advance for removing the slots that it adds. */
+export function prepaymentFor(run: readonly LogEntry[]): Amount {
+  const slots = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
+  return { rows: 2 * slots, bytes: slots * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
+}
+
+export function envelopeBytes({ envelopes }: LogEntry): number {
+  return envelopes.length * KEY_ENVELOPE_BYTES
+}
+
+/**
+ * Every removal follows the end of a slot, so there are no more of them than were paid for. Their
+ * envelopes replace older ones. But an admin could pad a removal, so it is free only if it is no
+ * larger than an honest one, which lists each departing member's edits once.
+ */
+export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
+  const { ended = [], rotation } = change
+  if (rotation === undefined) {
+    return false
+  }
+
+  const isDeparting = (signer: number) =>
+    !log.roster.isRotatedOut(signer) &&
+    !rotation.envelopes.has(log.roster.slots[signer] as RosterSlot)
+
+  const prepaidBytes = Math.max(1, ended.length) * REMOVAL_BYTES
+  let excessBytes = storedBytes([entry]) - envelopeBytes(entry) - prepaidBytes
+
+  // Each edit of a departing member justifies one hash. We read only as many pages as we have to.
+  let seq = log.checkpoint.seq
+  while (excessBytes > 0 && seq < log.head.seq) {
+    const page = log.entriesAfter(seq)
+    const departing = page.filter((bytes) => isDeparting(parseLogEntry(bytes).signer))
+    excessBytes -= departing.length * SIZES.hash
+    seq += page.length
+  }
+
+  return excessBytes <= 0
+}

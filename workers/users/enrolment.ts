@@ -1,0 +1,136 @@
+// Enrols identities and devices in the user directory. Enrolling a new identity for a known user
+// replaces the old one. protocol/users/directory.ts has the rules.
+
+import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type EnrolRequest, enrol, entryCost, isRevoked } from '../../protocol/users/directory.ts'
+import { hash } from '../core/admission-context.ts'
+import { pay } from '../core/budget.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import {
+  callerId,
+  callerMayReplace,
+  invalidateCachedUser,
+  issuedAtMs,
+  refusalOf,
+  shardOf,
+} from './admission.ts'
+import { findDeviceStore } from './devices.ts'
+import { revokeAccess } from './revocation.ts'
+
+export async function enrolCaller(c: EdgeContext): Promise<Response> {
+  const userId = c.get('userId')
+  const id = callerId(c)
+  const request = c.get('body') as EnrolRequest
+
+  if (userId === undefined) {
+    await enrolGuest(c, id)
+    return c.json({})
+  }
+
+  // Otherwise a device could put its own login on another one's record.
+  if (request.device !== (await provenDeviceId(c))) {
+    return refuse(c, 403, 'not-allowed', "this needs the device's key")
+  }
+
+  const applicant = {
+    userId,
+    id,
+    issuedAtMs: issuedAtMs(c),
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
+    mayReplace: callerMayReplace(c),
+  }
+
+  // The request was admitted through a cache, but a revoked thief must not touch the reserve.
+  const standing = await shardOf(c, userId).standing(userId)
+  if (isRevoked(applicant, standing)) {
+    return refuse(c, ...refusalOf('token-expired'))
+  }
+
+  const before = standing.entry
+
+  // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
+  c.set('mayUseReserve', before !== undefined)
+
+  // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
+  // claim on the identity.
+  let entry = enrol(before, applicant, request, Date.now())
+  if (typeof entry !== 'string' && entry !== before) {
+    await pay(c, entryCost(c.get('bytes').length))
+
+    const claimant = await shardOf(c, id).claim(id, userId, request.keys)
+    if (claimant !== userId) {
+      return refuse(c, ...refusalOf('identity-foreign'))
+    }
+
+    entry = await shardOf(c, userId).enrol(applicant, request)
+  }
+
+  if (typeof entry === 'string') {
+    return refuse(c, ...refusalOf(entry))
+  }
+
+  const isNewIdentity = before?.id !== id
+  if (isNewIdentity) {
+    invalidateCachedUser(c, userId, [id, ...entry.previousIds])
+  }
+
+  // A repeated request finishes a replacement that was interrupted here.
+  const devices = findDeviceStore(c)
+  const previousId = entry.previousIds.at(-1)
+  if (previousId !== undefined && (isNewIdentity || request.replaces === 'any')) {
+    const oldDevices = isNewIdentity ? undefined : await devices?.list(c, previousId)
+    const isFinished = oldDevices?.length === 0
+    if (!isFinished) {
+      await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
+    }
+
+    await devices?.retire(c, previousId)
+  }
+
+  const refusal = await devices?.add(c, id, request.device)
+  if (refusal !== undefined) {
+    return refuse(c, ...refusalOf(refusal))
+  }
+
+  return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
+}
+
+/**
+ * Enrols a user on behalf of the application's server. A user who has enrolled in the meantime
+ * stays as it is. The entry is written last, so that an interrupted call can be repeated.
+ */
+export async function enrolWithoutDevice(
+  c: EdgeContext,
+  { userId, id, keys }: { readonly userId: string; readonly id: PeerId; readonly keys: string },
+): Promise<void> {
+  await findDeviceStore(c)?.prepare(c, id)
+  await shardOf(c, id).claim(id, userId, keys)
+
+  const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
+  await shardOf(c, userId).enrol(applicant, { device: id, replaces: [] })
+  invalidateCachedUser(c, userId, [id])
+}
+
+/**
+ * Mail does not show its sender's token. So we record which keys belong to guests, or a user could
+ * pass for one by writing with a key that it never enrols.
+ */
+async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
+  const access = c.get('access')
+  const mayMail = access !== undefined && (access.rights?.includes('mail') ?? true)
+  if (!mayMail || (await shardOf(c, id).isGuest(id))) {
+    return
+  }
+
+  await pay(c, entryCost(0))
+  await shardOf(c, id).addGuest(id)
+}
+
+/** A device's id is the hash of the secret key that it presents. */
+async function provenDeviceId(c: EdgeContext): Promise<PeerId> {
+  const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
+  return peerIdText(await hash.sha256(key))
+}

@@ -1,0 +1,67 @@
+// Looks up a user in the directory, by user id or by peer id. The caller's token decides which of
+// the two lookups it may make.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { allowedLookups } from '../../protocol/users/directory.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { findOwnerEntry, shardOf } from './admission.ts'
+import { findDeviceStore } from './devices.ts'
+
+export async function findUser(c: EdgeContext): Promise<Response> {
+  const { userId = '', peer, withDevice, keysOf } = c.req.query()
+
+  // An open edge has no users.
+  const access = c.get('access')
+  if (access === undefined) {
+    return c.json({ isGuest: true })
+  }
+
+  // A client asks for the user of every peer that it deals with. To a token that may not know, such
+  // a peer is simply a stranger.
+  const allowed = allowedLookups(access)
+  if (!allowed.byUser && peer) {
+    return c.json({})
+  }
+
+  if (!allowed.byUser) {
+    const message = "looking up users needs the right 'mail', or a `userId` with a room or document"
+    return refuse(c, 403, 'not-allowed', message)
+  }
+
+  if (keysOf !== undefined) {
+    return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
+  }
+
+  const entry =
+    peer === undefined
+      ? await shardOf(c, userId).entry(userId)
+      : await findOwnerEntry(c, peer as PeerId)
+  const deviceId = entry && withDevice ? await findLastSeenDevice(c, entry.id) : undefined
+
+  if (peer !== undefined && !allowed.byPeer) {
+    return c.json({ deviceId })
+  }
+
+  if (peer !== undefined && entry === undefined) {
+    return c.json({ isGuest: await shardOf(c, peer).isGuest(peer as PeerId) })
+  }
+
+  return c.json({
+    user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
+    replacedAtMs: peer === undefined ? undefined : entry?.retiredAtMs?.[peer],
+    deviceId,
+  })
+}
+
+async function findLastSeenDevice(c: EdgeContext, identity: PeerId): Promise<string | undefined> {
+  const devices = (await findDeviceStore(c)?.list(c, identity)) ?? []
+  const active = devices.filter(({ replacedAtMs }) => replacedAtMs === undefined)
+  const [lastSeen] = active.sort((one, other) => other.seenAtMs - one.seenAtMs)
+
+  return lastSeen?.id
+}
+
+export async function isEnrolled(c: EdgeContext, userId: string): Promise<boolean> {
+  return (await shardOf(c, userId).entry(userId)) !== undefined
+}

@@ -1,0 +1,40 @@
+// Issues the vouchers with which an established identity spares a newcomer the proof of work.
+// protocol/users/vouchers.ts explains their quota.
+
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
+import { makeVoucher } from '../core/admission.ts'
+import { paidWrite, payerOf } from '../core/budget.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { callerId, shardOf } from './admission.ts'
+import { findDeviceStore } from './devices.ts'
+
+export async function vouch(c: EdgeContext): Promise<Response> {
+  const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY
+  if (quota === 0) {
+    return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
+  }
+
+  const sponsor = callerId(c)
+  const ageMinMs = fixedLimits({ VOUCH_AFTER_MS }, c.env).VOUCH_AFTER_MS
+  const devices = (await findDeviceStore(c)?.list(c, sponsor)) ?? []
+  const isEstablished = devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - ageMinMs)
+  if (!isEstablished) {
+    const message = `to vouch, an identity must have had a mailbox for ${ageMinMs} ms`
+    return refuse(c, 403, 'not-allowed', message)
+  }
+
+  const payer = await payerOf(c)
+  const accounts = [sponsor, `payer ${payer ?? sponsor}`]
+  const takeVoucher = () => shardOf(c, 'vouchers').takeVoucher(accounts, quota)
+  const isWithinQuota = await paidWrite(c, VOUCHER_COST, takeVoucher, (wasTaken) => wasTaken)
+  if (!isWithinQuota) {
+    return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
+  }
+
+  const newcomer = parsePeerId(c.req.param('peer') ?? '')
+  return c.json({ voucher: await makeVoucher(c, newcomer) })
+}
