@@ -156,7 +156,7 @@ async function bundle(folder: string, source: string): Promise<Build> {
     build: { write: false },
   })
 
-  const outputs = [result].flat().flatMap((result) => ('output' in result ? result.output : []))
+  const outputs = [result].flat().flatMap((built) => ('output' in built ? built.output : []))
   const files = new Map(
     outputs.map((file) => [
       file.fileName,

@@ -117,7 +117,7 @@ async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<
   const { cf } = c.req.raw
   const fetchSelf = c.get('fetchSelf')
 
-  const response = await fetchSelf(new Request(url, cf ? { headers, cf } : { headers }))
+  const response = await fetchSelf(new Request(url, { headers, ...(cf && { cf }) }))
   if (!response.webSocket) {
     await response.body?.cancel()
   }
