@@ -7,8 +7,8 @@ export class Alarm {
   #atMs = Number.POSITIVE_INFINITY
 
   /**
-   * Set `mayBePending` to true if the object may have set an alarm before it hibernated. All events then
-   * wait until that alarm has been read.
+   * Set `mayBePending` to true if the object may have set an alarm before it hibernated. All
+   * events then wait until that alarm has been read.
    */
   constructor(ctx: DurableObjectState, mayBePending: boolean) {
     this.#storage = ctx.storage

@@ -64,8 +64,8 @@ export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
 }
 
 /**
- * Charges a write to the caller's budget and performs it. The cost is refunded if `hasStored` reports
- * that nothing was stored.
+ * Charges a write to the caller's budget and performs it. The cost is refunded if `hasStored`
+ * reports that nothing was stored.
  */
 export async function paidWrite<Result>(
   c: EdgeContext,
