@@ -117,7 +117,7 @@ export class ReopeningMachine<Mailbox>
   #findOrAdd(mailbox: Mailbox): Refusals {
     let refusals = this.#mailboxes.get(mailbox)
     if (refusals === undefined) {
-      refusals = { reason: undefined, count: 0, lastAtMs: 0, reopenAtMs: undefined }
+      refusals = { reason: undefined, count: 0, lastAtMs: -Infinity, reopenAtMs: undefined }
       this.#mailboxes.set(mailbox, refusals)
     }
 

@@ -44,6 +44,13 @@ it('backs off even if the mailbox is accepted in between', () => {
   expect(machine.wakeAtMs).toBe(nowMs + DAY_MS + REOPEN_BASE_MS)
 })
 
+it('starts with the shortest delay while the clock is young', () => {
+  const { machine, refuse } = createMachine()
+  refuse('main', 'not-allowed', 100)
+
+  expect(machine.wakeAtMs).toBe(100 + REOPEN_BASE_MS)
+})
+
 it('gives up when the device has been removed', () => {
   const { machine, refuse } = createMachine()
   refuse('main', 'device-removed')
