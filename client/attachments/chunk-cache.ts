@@ -22,33 +22,33 @@ interface CachedChunk {
   readonly bytes: number
 }
 
-const keyOf = (hash: Uint8Array) => `cache/${toBase64url(hash)}`
+const chunkKey = (hash: Uint8Array) => `cache/${toBase64url(hash)}`
 
 export function cachedChunk(storage: Storage, hash: Uint8Array): Promise<Uint8Array | undefined> {
-  return storage.get(keyOf(hash))
+  return storage.get(chunkKey(hash))
 }
 
 /** Stores a verified chunk, and deletes the oldest ones that no longer fit. */
 export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Array): Promise<void> {
   return withLock(storage, INDEX, async () => {
-    const key = keyOf(hash)
+    const key = chunkKey(hash)
     const stored = await storage.get(INDEX)
     const earlier: CachedChunk[] = stored ? JSON.parse(new TextDecoder().decode(stored)) : []
 
     const changes = new Map<string, Uint8Array | undefined>([[key, sealed]])
-    const kept = [{ key, bytes: sealed.length }]
+    const index = [{ key, bytes: sealed.length }]
     let totalBytes = sealed.length
 
-    for (const chunk of earlier.filter((each) => each.key !== key)) {
+    for (const chunk of earlier.filter((other) => other.key !== key)) {
       totalBytes += chunk.bytes
-      if (totalBytes <= CACHE_BYTES_MAX && kept.length < CHUNKS_MAX) {
-        kept.push(chunk)
+      if (totalBytes <= CACHE_BYTES_MAX && index.length < CHUNKS_MAX) {
+        index.push(chunk)
       } else {
         changes.set(chunk.key, undefined)
       }
     }
 
-    changes.set(INDEX, utf8(JSON.stringify(kept)))
+    changes.set(INDEX, utf8(JSON.stringify(index)))
     await storage.commit(changes)
   })
 }

@@ -32,7 +32,7 @@ import type {
   AttachmentUploadOptions,
 } from './api.ts'
 import { CACHED_FILE_BYTES_MAX, cacheChunk, cachedChunk } from './chunk-cache.ts'
-import { type AttachmentRequest, edgeOf, progressOf, request } from './requests.ts'
+import { type AttachmentRequest, getAttachmentEdge, getProgress, request } from './requests.ts'
 
 export type {
   Attachment,
@@ -68,15 +68,11 @@ export async function upload(
   const host = getFeatureHost(waypost, 'attachments')
   const { size } = file
   const key = host.suite.random(SIZES.aeadKey)
-  const address = {
-    id: toBase64url(host.suite.random(ATTACHMENT_ID_BYTES)),
-    ...(document && { document: document.id }),
-    ...(document?.room !== undefined && { room: document.room }),
-  }
+  const address = newAddress(host, document)
 
-  const query = {
-    size: `${size}`,
-    ...(options.ttlMs !== undefined && { ttlMs: `${Math.ceil(options.ttlMs)}` }),
+  const query: Record<string, string> = { size: `${size}` }
+  if (options.ttlMs !== undefined) {
+    query.ttlMs = `${Math.ceil(options.ttlMs)}`
   }
 
   const firstHash = await withinLimits(host, what, options, async (signal) => {
@@ -134,8 +130,10 @@ export async function download(
 
     const parts: Blob[] = []
     while (!reader.isDone) {
+      const bytes = await reader.next(signal)
+
       // A browser can move a Blob to its disk, which it cannot do with an array.
-      parts.push(new Blob([(await reader.next(signal)) as Uint8Array<ArrayBuffer>]))
+      parts.push(new Blob([bytes as Uint8Array<ArrayBuffer>]))
     }
 
     return new File(parts, reference.name, { type: reference.type })
@@ -157,7 +155,9 @@ export async function stream(
 
   return new ReadableStream({
     async pull(controller) {
-      controller.enqueue(await withinLimits(host, 'stream', limits, (ended) => reader.next(ended)))
+      const bytes = await withinLimits(host, 'stream', limits, (ended) => reader.next(ended))
+      controller.enqueue(bytes)
+
       if (reader.isDone) {
         controller.close()
       }
@@ -204,6 +204,18 @@ export async function restore(
   return attachment
 }
 
+/** A reference is plain JSON, so the fields that do not apply are left out. */
+function newAddress(host: FeatureHost, document: OwningDocument | undefined) {
+  const id = toBase64url(host.suite.random(ATTACHMENT_ID_BYTES))
+  if (document === undefined) {
+    return { id }
+  }
+
+  const { room } = document
+  return room === undefined ? { id, document: document.id } : { id, document: document.id, room }
+}
+
+/** Returns the attachment's address, and throws unless it belongs where the caller expects. */
 function addressWithin(what: string, attachment: Attachment, document?: OwningDocument) {
   const address = checkedReference(attachment)
   if (address.document !== document?.id || address.room !== document?.room) {
@@ -284,6 +296,7 @@ class ChunkReader {
   }
 }
 
+/** Sends a request that changes an attachment. A document's attachment needs a writer's key. */
 async function change(host: FeatureHost, details: AttachmentRequest, document?: OwningDocument) {
   if (document === undefined) {
     await request(host, details)
@@ -299,7 +312,7 @@ function withinLimits<Result>(
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const late = () => {
-    const cause = edgeOf(host).problem
+    const cause = getAttachmentEdge(host).problem
     const reason = cause === undefined ? '' : `: ${cause.message}`
     const problem =
       timeoutMs === undefined
@@ -309,7 +322,7 @@ function withinLimits<Result>(
     return new WaypostError('timeout', `${what} ${problem}${reason}`, { cause })
   }
 
-  const progressAtMs = () => progressOf(host).atMs
+  const progressAtMs = () => getProgress(host).atMs
   return within(what, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
 }
 

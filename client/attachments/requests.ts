@@ -37,12 +37,10 @@ const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
  * A client's large chunks take turns in each direction. On a slow link, a gallery's requests would
  * otherwise share the bandwidth until all of them time out.
  */
-const turnsOf = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
+const getTurns = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
 
-/**
- * When a request of this client last succeeded. A transfer that waits for its turn is not stuck.
- */
-export const progressOf = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
+/** When a request of this client last succeeded. A transfer that awaits its turn is not stuck. */
+export const getProgress = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
 
 export interface AttachmentRequest {
   readonly method: 'GET' | 'PUT' | 'DELETE'
@@ -68,13 +66,13 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   for (let retry = 0; ; retry++) {
     const answer = await sendInTurn(host, details)
     if (answer !== undefined && answer.status < 300) {
-      progressOf(host).atMs = nowMs()
+      getProgress(host).atMs = nowMs()
       return answer.body
     }
 
     let delayMs = backoffMs(retry, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
     if (answer !== undefined) {
-      const { error, retryAfterMs } = refusalIn(host, answer)
+      const { error, retryAfterMs } = parseRefusal(host, answer)
       errorAnswers += 1
 
       if (error.code !== 'edge-unreachable' || errorAnswers >= ERROR_ANSWERS_MAX) {
@@ -93,7 +91,7 @@ function sendInTurn(host: FeatureHost, details: AttachmentRequest): Promise<Answ
     return send(host, details)
   }
 
-  const { up, down } = turnsOf(host)
+  const { up, down } = getTurns(host)
   const turns = details.method === 'PUT' ? up : down
   return turns.run(() => send(host, details))
 }
@@ -104,7 +102,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
   signal.throwIfAborted()
 
   try {
-    const response = await edgeOf(host).fetch(pathOf(details), {
+    const response = await getAttachmentEdge(host).fetch(requestPath(details), {
       method,
       body: (body as Uint8Array<ArrayBuffer> | undefined) ?? null,
       headers: accessKey === undefined ? {} : { [ACCESS_KEY_HEADER]: toBase64url(accessKey) },
@@ -127,26 +125,31 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
 }
 
 /** Like documents, attachments stay at the first edge, because no other would have them. */
-export function edgeOf(host: FeatureHost): EdgeAccess {
+export function getAttachmentEdge(host: FeatureHost): EdgeAccess {
   return getEdges(host).configured[0] ?? host.edge
 }
 
-function pathOf({ address, chunk, query }: AttachmentRequest): string {
+function requestPath({ address, chunk, query }: AttachmentRequest): string {
   const { id, document, room } = address
   const folder = document === undefined ? 'v1' : `v1/documents/${document}`
-  const search = new URLSearchParams({ ...query, ...(room !== undefined && { room }) })
+  const chunkPath = chunk === undefined ? '' : `/${chunk.index}`
 
-  return `${folder}/attachments/${id}${chunk === undefined ? '' : `/${chunk.index}`}?${search}`
+  const search = new URLSearchParams(query)
+  if (room !== undefined) {
+    search.set('room', room)
+  }
+
+  return `${folder}/attachments/${id}${chunkPath}?${search}`
 }
 
-function refusalIn(host: FeatureHost, { status, body }: Answer) {
+function parseRefusal(host: FeatureHost, { status, body }: Answer) {
   const text = new TextDecoder().decode(body)
   const { code, message = '', retryAfterMs } = edgeErrorOf(parseJsonFields(text))
 
   const hasOwnAdvice = code === 'not-found' || (code === 'quota' && status === 409)
   const error = hasOwnAdvice
     ? refusalError(code, message)
-    : responseError(edgeOf(host).url, status, text)
+    : responseError(getAttachmentEdge(host).url, status, text)
 
   return { error, retryAfterMs }
 }

@@ -1,5 +1,5 @@
-// The application's calls of `send()` in this tab. Each finds its recipient, and is then handed to
-// the leader until that reports the message as sent or failed.
+// Tracks this tab's calls of `send()`. Each call first finds its recipient. Its message then goes
+// to the leading tab, and the call ends when the leader reports the message as sent or failed.
 //
 // Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
 // peer without a persistent identity, and those that are too large for a mailbox.
@@ -17,7 +17,7 @@ import { type Endpoint, nowMs, setAlarm, type Via, within } from '../core/index.
 import { addressOf, getAccount, type RoutedMessage } from '../core/internals.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
-import { ownCopyOf } from './own-copy.ts'
+import { createOwnCopy } from './own-copy.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
@@ -39,6 +39,12 @@ interface Call {
   isAwaited: boolean
 }
 
+/** A message that took a link directly, and whose `read` receipt has not arrived yet. */
+interface UnreadMessage {
+  readonly receipt: ChannelReceipt
+  readonly sending: Promise<unknown>
+}
+
 export class Calls {
   readonly #context: TabContext
   readonly #deliveries: Deliveries
@@ -46,10 +52,7 @@ export class Calls {
   readonly #calls = new Map<string, Call>()
   readonly #toUsers = new OrderedTasks()
   readonly #toPeers = new OrderedTasks()
-  readonly #unreadDirect = new BoundedMap<
-    string,
-    { readonly receipt: ChannelReceipt; readonly sending: Promise<unknown> }
-  >(UNREAD_DIRECT_MAX)
+  readonly #unreadDirect = new BoundedMap<string, UnreadMessage>(UNREAD_DIRECT_MAX)
   /** Set while no tab can open the outbox. */
   #storageFailure: Failure | undefined
 
@@ -80,8 +83,9 @@ export class Calls {
     const opening = this.#open(routed, deadlineMs)
 
     // A user may turn out to be any peer, so a message to either waits for those to the other kind.
-    const [sameKind, otherKind] =
-      id === undefined ? [this.#toUsers, this.#toPeers] : [this.#toPeers, this.#toUsers]
+    const isToUser = id === undefined
+    const sameKind = isToUser ? this.#toUsers : this.#toPeers
+    const otherKind = isToUser ? this.#toPeers : this.#toUsers
     const earlier = otherKind.settled()
     const routing = sameKind.run(id ?? (userId as string), async () => {
       await earlier
@@ -92,6 +96,8 @@ export class Calls {
     const [via] = await Promise.all([result, routing])
     return via
   }
+
+  // ---- reports from the leader and from links ---------------------------------------------------
 
   sent(id: string, via: Via): void {
     this.#take(id)?.result.resolve(via)
@@ -107,7 +113,7 @@ export class Calls {
     call.message = { ...fields, to, formerIds: [] }
 
     if (copyToSelf) {
-      this.#showInOtherTabs(ownCopyOf(this.#context.host, call.message))
+      this.#showInOtherTabs(createOwnCopy(this.#context.host, call.message))
     }
   }
 
@@ -155,15 +161,19 @@ export class Calls {
   /** Takes the messages to a peer back from the outbox, because that peer does not use mail. */
   divert(peer: PeerId): void {
     for (const call of this.#calls.values()) {
-      const endpoint =
-        call.path === 'mail' && call.message.to === peer && this.#findEndpoint(call.message)
-      if (endpoint) {
+      if (call.path !== 'mail' || call.message.to !== peer) {
+        continue
+      }
+
+      const endpoint = this.#findEndpoint(call.message)
+      if (endpoint !== undefined) {
         this.#context.toLeader({ kind: 'cancel', id: call.message.id })
         this.#sendDirectly(call, endpoint)
       }
     }
   }
 
+  /** Sends the pending messages again, because there is a new leader. */
   handOver(): void {
     this.#storageFailure = undefined
     for (const call of this.#calls.values()) {
@@ -207,6 +217,7 @@ export class Calls {
     // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
     const keepForNextLogin =
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
+
     const { id: peer, userId } = addressOf(routed.to)
     const recipient =
       peer === undefined
@@ -228,10 +239,9 @@ export class Calls {
       userId: userId as string,
       copyToSelf: options.copyToSelf === true,
     }
-    const call = this.#add(
-      { ...address, id, channel, data, priority, ttlMs, keepForNextLogin },
-      options,
-    )
+    const message = { ...address, id, channel, data, priority, ttlMs, keepForNextLogin }
+    const call = this.#add(message, options)
+
     const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
     call.ended.signal.addEventListener('abort', alarm.cancel)
 
@@ -255,7 +265,8 @@ export class Calls {
         const recipient = this.#findInRooms(userId)
         if (isTemporary(error)) {
           // The user's own devices would never see what we sent to a tab without their identity.
-          return recipient && (await this.#isEphemeral(recipient.to)) ? undefined : recipient
+          const isUnusable = recipient !== undefined && (await this.#isEphemeral(recipient.to))
+          return isUnusable ? undefined : recipient
         }
 
         if (recipient === undefined) {
@@ -289,9 +300,7 @@ export class Calls {
     return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
   }
 
-  /**
-   * A user's key is not enough to get that user's messages, because a removed device has it too.
-   */
+  /** A user's key is not enough to get that user's messages, because a removed device has it. */
   #findEndpoint({ to, userId }: Call['message']): Endpoint | undefined {
     const endpoint = to && this.#context.port.endpointOf(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
@@ -383,7 +392,7 @@ export class Calls {
 
   #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
     const { host } = this.#context
-    const message = ownCopyOf(host, original)
+    const message = createOwnCopy(host, original)
     this.#showInOtherTabs(message)
 
     const copy = this.#add(message, options)
@@ -427,19 +436,22 @@ export class Calls {
     const { id, to, userId } = call.message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = call.options
     const cause = this.#context.host.edge.problem
-    const reason = to && this.#lacksMailbox(to) ? 'the peer has no mailbox yet' : cause?.message
+    const lacksMailbox = to !== undefined && this.#lacksMailbox(to)
+    const reason = lacksMailbox ? 'the peer has no mailbox yet' : cause?.message
+
     const what =
       to === undefined
         ? `the user '${userId}' could not be looked up`
         : `neither the peer ${to} nor its mailbox confirmed the message`
-    const problem = `${what} within ${timeoutMs} ms${reason ? ` (${reason})` : ''}`
+    const explanation = reason ? ` (${reason})` : ''
+    const problem = `${what} within ${timeoutMs} ms${explanation}`
     const hint =
       'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
 
+    const error = new WaypostError('timeout', problem, { hint, cause })
+
     call.isAwaited = false
-    call.result.reject(
-      Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }),
-    )
+    call.result.reject(Object.assign(error, { messageId: id }))
   }
 
   #fail({ message }: Call, error: WaypostError): void {
@@ -466,7 +478,8 @@ function toError(
   { code, reason, message, hint }: Failure,
   { to, userId }: Call['message'],
 ): WaypostError {
-  const problem =
-    userId === undefined || to === undefined ? message : message.replace(to, () => `'${userId}'`)
-  return new WaypostError(code, problem, { reason, ...(hint !== undefined && { hint }) })
+  const wasSentToUser = userId !== undefined && to !== undefined
+  const problem = wasSentToUser ? message.replace(to, () => `'${userId}'`) : message
+
+  return new WaypostError(code, problem, hint === undefined ? { reason } : { reason, hint })
 }

@@ -53,8 +53,8 @@ class ChannelRouter implements MessageRouter {
     return this.mail?.unsent ?? 0
   }
 
-  async send(message: RoutedMessage): Promise<Via> {
-    const { to, data, options } = message
+  async send(routed: RoutedMessage): Promise<Via> {
+    const { to, data, options } = routed
     const { timeoutMs = DEFAULT_TIMEOUT_MS, ttlMs, signal } = options
     checkDuration('send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
 
@@ -83,7 +83,7 @@ class ChannelRouter implements MessageRouter {
     }
 
     if (this.mail !== undefined) {
-      return this.mail.calls.send(message, deadlineMs)
+      return this.mail.calls.send(routed, deadlineMs)
     }
 
     if (this.port.endpointOf(to, 'send') !== undefined) {
@@ -91,14 +91,9 @@ class ChannelRouter implements MessageRouter {
     }
 
     const { id, userId } = addressOf(to)
-    throw new WaypostError(
-      'peer-unreachable',
-      `the peer ${id ?? userId} is in no room with this client`,
-      {
-        cause: this.problem,
-        hint: 'Mail did not open. `cause` says why.',
-      },
-    )
+    const message = `the peer ${id ?? userId} is in no room with this client`
+    const hint = 'Mail did not open. `cause` says why.'
+    throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
   }
 
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {

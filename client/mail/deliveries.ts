@@ -47,7 +47,7 @@ interface UnheardMessage extends MessageName {
   withdraw(): void
 }
 
-const keyOf = ({ from, id }: MessageName) => `${from} ${id}`
+const messageKey = ({ from, id }: MessageName) => `${from} ${id}`
 
 export class Deliveries {
   readonly #context: TabContext
@@ -67,8 +67,11 @@ export class Deliveries {
 
   deliver(message: ReceivedMessage): void {
     const { from, id, isStored } = message
-    const key = keyOf(message)
-    const handled = this.#unsettled.get(key) ?? this.#recentMessages.get(key) ?? this.#emit(message)
+    const key = messageKey(message)
+
+    // A new leader repeats messages, which must reach the application only once.
+    const earlier = this.#unsettled.get(key) ?? this.#recentMessages.get(key)
+    const handled = earlier ?? this.#emit(message)
     this.#recentMessages.set(key, handled)
 
     if (isStored) {
@@ -101,18 +104,12 @@ export class Deliveries {
   }
 
   withdraw(message: MessageName): void {
-    this.#unheard.get(keyOf(message))?.withdraw()
+    this.#unheard.get(messageKey(message))?.withdraw()
   }
 
   /** Shares a message that is not mail with our other tabs, and returns how to handle it here. */
-  async receiveDirect({
-    from,
-    endpoint,
-    id: idBytes,
-    data,
-    via,
-    handling,
-  }: LinkedMessage): Promise<Handling> {
+  async receiveDirect(message: LinkedMessage): Promise<Handling> {
+    const { from, endpoint, id: idBytes, data, via, handling } = message
     const { tabs, users, links } = this.#context
     const peer = from.id as PeerId
     const id = toBase64url(idBytes)
@@ -164,7 +161,9 @@ export class Deliveries {
 
     // The application may take the message's id from the result of `send()`, so let the code that
     // awaits that call run first.
-    const ready = Promise.all([receipt.userId ?? (to && users.recipientOf(to)), sleep(0)])
+    const userLookup = receipt.userId ?? (to && users.recipientOf(to))
+    const ready = Promise.all([userLookup, sleep(0)])
+
     this.#queuedReceipts.add(key)
     void this.#receipts.run(to ?? id, async () => {
       const [userId] = await ready
@@ -189,7 +188,7 @@ export class Deliveries {
 
   /** Keeps track of a stored message for as long as it has no listener. */
   #storedHandling({ from, id }: MessageName): Handling {
-    const key = keyOf({ from, id })
+    const key = messageKey({ from, id })
     const forget = () => this.#unheard.delete(key)
     const unheard = (withdraw: () => void) => {
       this.#unheard.set(key, { from, id, withdraw })
@@ -203,11 +202,10 @@ export class Deliveries {
     const { from: id, userId, data, via, isStored } = message
     const { host, port, users } = this.#context
     const from = { id, userId }
+
     const handled = Promise.withResolvers<Fate>()
-    const handling = observe(
-      isStored ? this.#storedHandling(message) : UNACKNOWLEDGED,
-      handled.resolve,
-    )
+    const baseHandling = isStored ? this.#storedHandling(message) : UNACKNOWLEDGED
+    const handling = observe(baseHandling, handled.resolve)
 
     if (id !== host.self.id) {
       port.deliver({ from }, data, via, handling)

@@ -57,7 +57,7 @@ export class DeviceLinks {
       return false
     }
 
-    const checking = this.#isTrusted(link, frames[0]?.kind === 'content')
+    const checking = this.#isTrusted(link, { watchesRemovals: frames[0]?.kind === 'content' })
     return this.#sending.run(to, async () => {
       const isTrusted = await checking
       if (isTrusted) {
@@ -68,17 +68,17 @@ export class DeviceLinks {
     })
   }
 
-  /**
-   * Checks an endpoint's claim to have no device, with which a removed one could avoid the checks.
-   */
+  /** Checks an endpoint's claim to have no device, which a removed device could make to hide. */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
     const list = this.hasLogins ? await this.#context.directory.recent(peer) : undefined
     return !list?.hasRemovals
   }
 
-  async #isTrusted({ peer, device, userId }: MailLink, watchesRemovals: boolean): Promise<boolean> {
+  async #isTrusted(link: MailLink, options: { watchesRemovals: boolean }): Promise<boolean> {
+    const { peer, device, userId } = link
     const { directory, users } = this.#context
-    const list = this.hasLogins ? await directory.recent(peer, { watchesRemovals }) : undefined
+
+    const list = this.hasLogins ? await directory.recent(peer, options) : undefined
     if (!list?.hasRemovals) {
       return true
     }

@@ -56,7 +56,8 @@ export class DeviceDirectory {
     const last = this.#lookups.get(peer)
     const hasSeveral = (this.#lists.get(peer)?.devices.length ?? 0) > 1
     const isOld = last === undefined || leaseClockMs() > last.beganAtMs + MAIL_DEVICE_CACHE_MS
-    if (isOld || (watchesRemovals && hasSeveral && last.isAnswered)) {
+    const mayMissRemoval = watchesRemovals && hasSeveral && last?.isAnswered
+    if (isOld || mayMissRemoval) {
       void this.fetch(peer)
     }
 
@@ -69,6 +70,7 @@ export class DeviceDirectory {
     return list?.devices.length === 0 && !list.hasRemovals
   }
 
+  /** Asks each edge in turn, until one fails or knows a device of the peer. */
   async #request(peer: PeerId): Promise<DeviceList | undefined> {
     const { apis, areAll } = this.#servers()
     let empty: DeviceList = { devices: [] }

@@ -118,10 +118,9 @@ export class EnvelopeReader {
     state.journal.write(changes)
     this.#port.inbox.dispatch({ kind: 'arrived', arrivals })
     await state.journal.committed()
-    this.#port.stored(
-      envelopes.map(({ id }) => id.slice()),
-      unreadable,
-    )
+
+    const storedIds = envelopes.map(({ id }) => id.slice())
+    this.#port.stored(storedIds, unreadable)
   }
 
   async #markBlocked(incoming: readonly Incoming[]): Promise<Arrival[]> {
@@ -132,7 +131,7 @@ export class EnvelopeReader {
       }
     }
 
-    return incoming.map((each) => ({ ...each, isBlocked: blocked.has(each.from) }))
+    return incoming.map((arrival) => ({ ...arrival, isBlocked: blocked.has(arrival.from) }))
   }
 
   /** Resolves to undefined if the envelope has nothing for the inbox. */
@@ -146,6 +145,7 @@ export class EnvelopeReader {
       return undefined
     }
 
+    // An envelope that matches no session or prekey may have waited for this user's next login.
     const me = { id: state.me.id, prekeys: state.prekeys, sessionRecords: state.sessionRecords }
     const inSession = await openEnvelope(state.suite, me, envelope, state.dateMs())
     const isForDevice = inSession.kind !== 'drop' || inSession.reason !== 'not-for-us'
@@ -188,7 +188,11 @@ export class EnvelopeReader {
 
     const { storedAtMs } = received
     const part = content?.part
-    return part && { from, device, accessKey, via: 'mailbox', storedAtMs, part }
+    if (part === undefined) {
+      return undefined
+    }
+
+    return { from, device, accessKey, via: 'mailbox', storedAtMs, part }
   }
 
   /** A peer's new device may need our unconfirmed mail, and may have replaced another. */

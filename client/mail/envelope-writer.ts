@@ -10,7 +10,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { ACKNOWLEDGEMENT, type Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
 import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
+import { envelopeHash, toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
 import {
   awaitsAnswer,
   deviceProof,
@@ -40,9 +40,7 @@ export class EnvelopeWriter {
   readonly #host: FeatureHost
   readonly #state: MailState
   readonly #access: MailboxAccess
-  /**
-   * A retry sends the same envelope, so that a mailbox which already has it stores no second one.
-   */
+  /** A retry sends the same envelope, so that a mailbox which has it stores no second one. */
   readonly #unstored = new BoundedMap<string, SealedEnvelope>(UNSTORED_MAX)
 
   constructor(host: FeatureHost, state: MailState, access: MailboxAccess) {
@@ -66,14 +64,16 @@ export class EnvelopeWriter {
     const bundle =
       device === to ? await this.#longTermBundle(to) : await this.#access.fetchBundle(address)
     if (bundle instanceof WaypostError) {
-      return {
-        kind: 'refused',
-        failure: { code: bundle.code, message: bundle.message, hint: bundle.hint },
-      }
+      const { code, message, hint } = bundle
+      return { kind: 'refused', failure: { code, message, hint } }
+    }
+
+    if (bundle === 'no-mailbox') {
+      return { kind: 'refused', failure: noMailbox(to) }
     }
 
     if (typeof bundle === 'string') {
-      return bundle === 'no-mailbox' ? { kind: 'refused', failure: noMailbox(to) } : TRY_LATER
+      return TRY_LATER
     }
 
     // Without an access key, each envelope needs its own request and proof of work.
@@ -84,7 +84,8 @@ export class EnvelopeWriter {
     let stored = 0
     let repeatAtMs: number | undefined
 
-    for (;;) {
+    // Keep going until the last part of a message has been stored.
+    while (true) {
       const answer = await this.#access.put(address, envelopes.slice(stored), {
         accessKey,
         listVersion,
@@ -124,13 +125,13 @@ export class EnvelopeWriter {
     }
 
     const address = deviceAddress(from, device)
-    const sealed = await sealAcknowledgement(
-      this.#state.suite,
-      t.encode(ackKeyCodec, ackKey),
-      t.encode(ACKNOWLEDGEMENT, acknowledgement),
-    )
+    const key = t.encode(ackKeyCodec, ackKey)
+    const content = t.encode(ACKNOWLEDGEMENT, acknowledgement)
+    const sealed = await sealAcknowledgement(this.#state.suite, key, content)
 
-    const envelopes = [await this.#describe(sealed), ...(await this.#turnRatchet(address))]
+    const ackEnvelope = await this.#describe(sealed)
+    const ratchetEnvelopes = await this.#turnRatchet(address)
+    const envelopes = [ackEnvelope, ...ratchetEnvelopes]
 
     const answer = await this.#access.put(address, envelopes, {
       accessKey,
@@ -193,10 +194,9 @@ export class EnvelopeWriter {
       }
 
       if (keepsSession && sessionRecord !== peer.sessionRecord) {
-        const added = envelopes.map(({ digest }) => toBase64url(envelopeIdOf(digest)))
-        const envelopeIds = [...new Set([...peer.envelopeIds, ...added])].slice(
-          -MAIL_UNREADABLE_MAX,
-        )
+        const added = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
+        const allIds = [...new Set([...peer.envelopeIds, ...added])]
+        const envelopeIds = allIds.slice(-MAIL_UNREADABLE_MAX)
         state.setPeer(address, { sessionRecord, isContact, envelopeIds }, changes)
       }
 

@@ -17,7 +17,7 @@ import type { ToLeader } from './tab-messages.ts'
 type AckEffect = Extract<InboxEffect, { kind: 'linkAck' | 'mailAck' }>
 
 /** How many messages that one tab has handled are kept for a late listener in another. */
-const HANDLED_KEPT_MAX = 1_000
+const RECENTLY_HANDLED_MAX = 1_000
 
 export class Inbox {
   readonly machine: InboxMachine
@@ -29,6 +29,7 @@ export class Inbox {
   /** Of a stream's acknowledgements that wait for the same commit, only the last is sent. */
   readonly #linkAcks = new Map<string, AckEffect>()
   readonly #lastHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
+  /** The number of handled messages whose deletion has not been committed yet. */
   #undeleted = 0
 
   /** `onSpace` is called when a message has left the inbox without reaching a tab. */
@@ -129,7 +130,9 @@ export class Inbox {
   /** A tab that never gets a listener would otherwise keep all mail that the others handle. */
   #releaseOlderThan(handled: Pick<InboxMessage, 'from' | 'id'>): void {
     this.#lastHandled.push(handled)
-    for (const oldest of this.#lastHandled.splice(0, this.#lastHandled.length - HANDLED_KEPT_MAX)) {
+
+    const excess = this.#lastHandled.length - RECENTLY_HANDLED_MAX
+    for (const oldest of this.#lastHandled.splice(0, excess)) {
       this.#context.announce({ kind: 'withdrawn', ...oldest })
     }
   }
@@ -146,21 +149,25 @@ export class Inbox {
   async #linkAck(effect: AckEffect): Promise<void> {
     const { stream, acknowledgement } = effect
     const { from, device, ackKey } = stream
+
+    // Wait until the other acknowledgements of this commit have had a chance to replace this one.
     this.#linkAcks.set(ackKey, effect)
     await Promise.resolve()
 
-    if (this.#linkAcks.get(ackKey) === effect) {
-      this.#linkAcks.delete(ackKey)
-      await this.#context.links.send({ to: from, device }, [
-        { kind: 'acknowledgement', ackKey, acknowledgement },
-      ])
+    if (this.#linkAcks.get(ackKey) !== effect) {
+      return
     }
+
+    this.#linkAcks.delete(ackKey)
+    const frame = { kind: 'acknowledgement', ackKey, acknowledgement } as const
+    await this.#context.links.send({ to: from, device }, [frame])
   }
 
   async #mailAck({ stream, acknowledgement }: AckEffect): Promise<void> {
     const { from, id, revision } = stream
     try {
-      if (await this.#context.writer.putAcknowledgement(stream, acknowledgement)) {
+      const isSettled = await this.#context.writer.putAcknowledgement(stream, acknowledgement)
+      if (isSettled) {
         this.dispatch({ kind: 'ackSettled', from, stream: id, revision })
       }
     } finally {

@@ -74,7 +74,11 @@ export class Journal {
       return
     }
 
-    for (const action of signal.aborted ? [] : actions) {
+    if (signal.aborted) {
+      return
+    }
+
+    for (const action of actions) {
       action()
     }
   }

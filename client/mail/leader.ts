@@ -25,7 +25,7 @@ import {
   RECEIPTS,
   UNADDRESSED,
 } from './storage.ts'
-import type { MailLink, ToLeader } from './tab-messages.ts'
+import type { MailLink, OutgoingMessage, ToLeader, UnaddressedMessage } from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
 
 export interface LeaderOptions
@@ -39,15 +39,10 @@ export interface LeaderOptions
 
 async function load({ host, account, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
+  const { dateMs } = host.edge.clock
 
   return {
-    state: await MailState.open(
-      host.suite,
-      me,
-      storage,
-      parsePeerId(device),
-      host.edge.clock.dateMs,
-    ),
+    state: await MailState.open(host.suite, me, storage, parsePeerId(device), dateMs),
     deviceCredentials: await account.deviceCredentials(),
     receipts: await RECEIPTS.read(storage),
     unaddressed: await UNADDRESSED.read(storage),
@@ -145,17 +140,7 @@ export class Leader {
 
     switch (message.kind) {
       case 'send':
-        this.mailboxes.retryRefused()
-
-        if (message.message.to === undefined) {
-          return this.unaddressed.add(message.message)
-        }
-
-        if (this.unaddressed.queueBehindEarlier(message.message)) {
-          return
-        }
-
-        return this.outbox.add(message.message)
+        return this.#send(message.message)
 
       case 'cancel':
         this.unaddressed.delete(message.id)
@@ -178,14 +163,7 @@ export class Leader {
         return this.#receipts.delete(message.order)
 
       case 'peerConnected':
-        if (
-          this.outbox.machine.hasMailFor(message.peer) ||
-          this.inbox.machine.owesAckTo(message.peer)
-        ) {
-          announce({ kind: 'greet', peer: message.peer })
-        }
-
-        return
+        return this.#peerConnected(message.peer)
 
       case 'linkOpened':
         return this.#linkOpened(message.link)
@@ -201,7 +179,7 @@ export class Leader {
     }
   }
 
-  /** Mails the owed acknowledgements, and waits for the requests that are in flight. */
+  /** Mails the pending acknowledgements, and waits for the requests that are in flight. */
   async flush(): Promise<void> {
     // The second round covers streams that changed while their acknowledgement was on its way.
     for (let round = 0; round < 2; round++) {
@@ -235,15 +213,41 @@ export class Leader {
     this.#work.add(tracked)
   }
 
+  #send(message: OutgoingMessage | UnaddressedMessage): void {
+    this.mailboxes.retryRefused()
+
+    if (message.to === undefined) {
+      this.unaddressed.add(message)
+      return
+    }
+
+    const isQueued = this.unaddressed.queueBehindEarlier(message)
+    if (!isQueued) {
+      this.outbox.add(message)
+    }
+  }
+
+  // ---- links ------------------------------------------------------------------------------------
+
+  #peerConnected(peer: PeerId): void {
+    const needsLink = this.outbox.machine.hasMailFor(peer) || this.inbox.machine.owesAckTo(peer)
+    if (needsLink) {
+      this.#context.announce({ kind: 'greet', peer })
+    }
+  }
+
   #linkOpened(link: MailLink): void {
     const { links, users, announce } = this.#context
     const { peer, device } = link
+
     if (device === undefined) {
-      this.#track(
-        links
-          .isEphemeral(link)
-          .then((isConfirmed) => isConfirmed && announce({ kind: 'ephemeral', link })),
-      )
+      const checking = links.isEphemeral(link).then((isConfirmed) => {
+        if (isConfirmed) {
+          announce({ kind: 'ephemeral', link })
+        }
+      })
+
+      this.#track(checking)
       return
     }
 
@@ -263,11 +267,9 @@ export class Leader {
     links.delete(link)
 
     if (device !== undefined) {
-      this.outbox.dispatch({
-        kind: links.find(peer, device) ? 'linked' : 'unlinked',
-        to: peer,
-        device,
-      })
+      // Another tab may still have a link to the same device.
+      const kind = links.find(peer, device) ? 'linked' : 'unlinked'
+      this.outbox.dispatch({ kind, to: peer, device })
     }
   }
 
@@ -276,13 +278,8 @@ export class Leader {
     const { peer: from, device } = link
 
     if (frame.kind === 'content' && frame.part !== undefined && device !== undefined) {
-      this.#reader.readFromLink({
-        from,
-        device,
-        via,
-        accessKey: frame.accessKey?.slice(),
-        part: frame.part,
-      })
+      const accessKey = frame.accessKey?.slice()
+      this.#reader.readFromLink({ from, device, via, accessKey, part: frame.part })
     } else if (frame.kind === 'settled') {
       this.inbox.dispatch({ ...frame, kind: 'ackSettled', from })
     } else if (frame.kind === 'acknowledgement') {

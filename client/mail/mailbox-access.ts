@@ -28,7 +28,7 @@ import {
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { nowMs } from '../core/index.ts'
 import { solveChallenge } from '../core/internals.ts'
-import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer } from './mailbox-api.ts'
+import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import type { MailState } from './state.ts'
 
@@ -52,13 +52,20 @@ interface KnownChallenge {
   readonly receivedAtMs: number
 }
 
-const keyOf = ({ origin }: MailboxApi, mailbox: DeviceAddress) => `${origin} ${mailbox}`
+interface ChallengeAnswer {
+  readonly kind: 'challenge'
+  readonly challenge: Challenge
+}
+
+const NO_MAILBOX: PutRefusal = { kind: 'refused', reason: 'no-such-mailbox', retryAfterMs: 0 }
+
+const challengeKey = ({ origin }: MailboxApi, mailbox: DeviceAddress) => `${origin} ${mailbox}`
 
 export class MailboxAccess {
   readonly #state: MailState
   readonly #network: string
   readonly #servers: () => MailServers
-  /** The latest proof-of-work challenge from each mailbox, keyed by the result of `keyOf`. */
+  /** The latest proof-of-work challenge from each mailbox, keyed by the result of `challengeKey`. */
   readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
   readonly #closing = new AbortController()
 
@@ -111,7 +118,7 @@ export class MailboxAccess {
         accessKey = undefined
         await this.#state.update((changes) => this.#state.setPeer(mailbox, { accessKey }, changes))
       } else if (answer.reason.endsWith('proof-of-work')) {
-        this.#challenges.delete(keyOf(api, mailbox))
+        this.#challenges.delete(challengeKey(api, mailbox))
       } else {
         return answer
       }
@@ -129,20 +136,15 @@ export class MailboxAccess {
     let bytes = 0
 
     for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
-      // This leaves at least 4 KiB for the other fields.
+      // Stopping below the size of the largest envelope leaves at least 4 KiB for the other fields.
       bytes += sealed.envelope.length
-
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) {
         break
       }
 
       const proof = await this.#prove(api, mailbox, accessKey, sealed.digest)
-      if (typeof proof === 'number') {
-        return { kind: 'refused', reason: 'unreachable', retryAfterMs: proof }
-      }
-
-      if (typeof proof === 'string') {
-        return { kind: 'refused', reason: proof, retryAfterMs: 0 }
+      if (proof.kind === 'refused') {
+        return proof
       }
 
       const ttlS = Math.max(1, Math.ceil((expiresAtMs - this.#state.dateMs()) / 1_000))
@@ -167,22 +169,16 @@ export class MailboxAccess {
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
       const answer = await this.#draw(api, to)
-      if (answer.kind === 'refused') {
-        if (answer.reason === 'no-such-mailbox') {
-          continue
-        }
-
-        if (answer.reason === 'quota') {
-          return new WaypostError(
-            'quota',
-            'the edge cannot hand out prekeys, because a quota is used up',
-          )
-        }
-
-        return 'unreachable'
+      if (answer.kind === 'refused' && answer.reason === 'no-such-mailbox') {
+        continue
       }
 
-      this.#challenges.set(keyOf(api, to), { challenge: answer.challenge, receivedAtMs: nowMs() })
+      if (answer.kind === 'refused') {
+        const problem = 'the edge cannot hand out prekeys, because a quota is used up'
+        return answer.reason === 'quota' ? new WaypostError('quota', problem) : 'unreachable'
+      }
+
+      this.#rememberChallenge(api, to, answer.challenge)
 
       if (answer.bundle === undefined) {
         // The mailbox is new, and its owner has not published prekeys yet.
@@ -204,9 +200,7 @@ export class MailboxAccess {
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
   }
 
-  /**
-   * Requests a bundle, and repeats the request with a proof of work if the mailbox asks for one.
-   */
+  /** Requests a bundle, and repeats the request with a proof of work if the mailbox wants one. */
   async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) {
@@ -217,18 +211,14 @@ export class MailboxAccess {
 
     // Computing the proof of work fails if the client closes or the difficulty is too high. The
     // outbox then retries later.
-    const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(
-      () => undefined,
-    )
+    const solving = this.#proofOfWork(api, to, answer.challenge, digest)
+    const proofOfWork = await solving.catch(() => undefined)
     if (proofOfWork === undefined) {
       return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
     }
 
-    return api.getPrekeys(
-      to,
-      'bundle',
-      `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`,
-    )
+    const solution = `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`
+    return api.getPrekeys(to, 'bundle', solution)
   }
 
   async #proofOfWork(
@@ -239,27 +229,20 @@ export class MailboxAccess {
   ) {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
-    const resource = await mailResource(
-      hash,
-      await audienceOf(hash, api.origin, this.#network),
-      owner,
-    )
+    const audience = await audienceOf(hash, api.origin, this.#network)
+    const resource = await mailResource(hash, audience, owner)
+    const binding = await proofOfWorkBinding(hash, resource, digest)
 
-    return solveChallenge(challenge, await proofOfWorkBinding(hash, resource, digest), {
-      signal: this.#closing.signal,
-    })
+    return solveChallenge(challenge, binding, { signal: this.#closing.signal })
   }
 
-  /**
-   * Returns a proof that this client may write to the mailbox, or the number of milliseconds to
-   * wait before retrying.
-   */
+  /** Returns a proof that this client may write to the mailbox, or the reason why there is none. */
   async #prove(
     api: MailboxApi,
     mailbox: DeviceAddress,
     accessKey: Uint8Array | undefined,
     digest: Uint8Array,
-  ): Promise<Proof | number | 'no-such-mailbox'> {
+  ): Promise<Proof | PutRefusal> {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
 
@@ -268,35 +251,37 @@ export class MailboxAccess {
       return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
 
-    const challenge = await this.#challengeOf(api, mailbox)
-    if (typeof challenge === 'number' || typeof challenge === 'string') {
-      return challenge
+    const answer = await this.#fetchChallenge(api, mailbox)
+    if (answer.kind === 'refused') {
+      return answer
     }
 
+    const { challenge } = answer
     const proofOfWork = await this.#proofOfWork(api, mailbox, challenge, digest)
     return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
   }
 
-  async #challengeOf(
+  /** Reuses the mailbox's last challenge during the first half of its lifetime. */
+  async #fetchChallenge(
     api: MailboxApi,
     mailbox: DeviceAddress,
-  ): Promise<Challenge | number | 'no-such-mailbox'> {
-    const known = this.#challenges.get(keyOf(api, mailbox))
+  ): Promise<ChallengeAnswer | PutRefusal> {
+    const known = this.#challenges.get(challengeKey(api, mailbox))
     if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2) {
-      return known.challenge
+      return { kind: 'challenge', challenge: known.challenge }
     }
 
     const answer = await api.getPrekeys(mailbox, 'challenge only')
     if (answer.kind === 'refused') {
-      return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
+      return answer.reason === 'no-such-mailbox' ? NO_MAILBOX : { ...answer, reason: 'unreachable' }
     }
 
-    this.#challenges.set(keyOf(api, mailbox), {
-      challenge: answer.challenge,
-      receivedAtMs: nowMs(),
-    })
+    this.#rememberChallenge(api, mailbox, answer.challenge)
+    return { kind: 'challenge', challenge: answer.challenge }
+  }
 
-    return answer.challenge
+  #rememberChallenge(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge): void {
+    this.#challenges.set(challengeKey(api, mailbox), { challenge, receivedAtMs: nowMs() })
   }
 }
 

@@ -12,7 +12,7 @@ import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
-import { envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
+import { toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
 import {
   encodePutBatch,
   MAIL_REFUSALS,
@@ -84,9 +84,7 @@ export class MailboxApi {
   readonly #denied: (error: WaypostError) => void
   readonly #ownDevice: DeviceCredentials | undefined
   readonly #closing = new AbortController()
-  /**
-   * Each peer's first device. Requests for it omit the device id, which saves the edge a lookup.
-   */
+  /** Each peer's first device. Requests for it omit its id, which saves the edge a lookup. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   #requests = new AbortController()
 
@@ -139,16 +137,19 @@ export class MailboxApi {
 
     const isDone = answer !== undefined && answer.status < 300
     const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
-    const missing = puts.findIndex(
-      ({ digest }, i) => stored[i]?.id !== toBase64url(envelopeIdOf(digest)),
+    const firstMissing = puts.findIndex(
+      ({ digest }, index) => stored[index]?.id !== toBase64url(toEnvelopeId(digest)),
     )
-    if (missing !== 0) {
+
+    if (firstMissing !== 0) {
+      const count = firstMissing < 0 ? puts.length : firstMissing
       const { expiresAt } = stored[0]
       const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
-      return { kind: 'stored', count: missing < 0 ? puts.length : missing, firstExpiresAtMs }
+
+      return { kind: 'stored', count, firstExpiresAtMs }
     }
 
-    const reason = isDone ? 'unreachable' : refusalOf(answer)
+    const reason = isDone ? 'unreachable' : readRefusalReason(answer)
     if (reason === 'bad-access') {
       // The first mailbox may have passed to another device, so the next attempt names its own.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
@@ -167,10 +168,9 @@ export class MailboxApi {
     proofOfWork?: string,
   ): Promise<PrekeysAnswer> {
     const path = what === 'bundle' ? 'prekeys' : 'prekeys?challenge=only'
-    const answer = await this.#request(
-      mailbox,
-      proofOfWork === undefined ? path : `${path}?proofOfWork=${proofOfWork}`,
-    )
+    const query = proofOfWork === undefined ? '' : `?proofOfWork=${proofOfWork}`
+    const answer = await this.#request(mailbox, path + query)
+
     const { bundle, challenge: text } = answer?.body ?? {}
     const bytes = typeof text === 'string' ? fromBase64url(text) : undefined
     const challenge = bytes && readChallenge(bytes)
@@ -183,15 +183,15 @@ export class MailboxApi {
       }
     }
 
-    const { code } = edgeErrorOf(answer?.body)
+    const { code, retryAfterMs } = edgeErrorOf(answer?.body)
     const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'
-    return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
+    return { kind: 'refused', reason, retryAfterMs }
   }
 
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
-    const { devices, first, unreadable, version, mailboxTags, ...rest } =
-      (await this.#request(peer, 'devices'))?.body ?? {}
+    const answer = await this.#request(peer, 'devices')
+    const { devices, first, unreadable, version, mailboxTags, ...rest } = answer?.body ?? {}
     if (!Array.isArray(devices)) {
       return undefined
     }
@@ -199,10 +199,8 @@ export class MailboxApi {
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )
-    this.#firstDevices.set(
-      peer,
-      valid.find((id) => id === first),
-    )
+    const firstDevice = valid.find((id) => id === first)
+    this.#firstDevices.set(peer, firstDevice)
 
     const ids = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
@@ -232,7 +230,7 @@ export class MailboxApi {
         return edgeErrorOf(answer?.body).code === 'no-such-mailbox'
       }
 
-      for (const message of messages.filter((each) => each?.priority === priority)) {
+      for (const message of messages.filter((entry) => entry?.priority === priority)) {
         await visit(fromBase64url(String(message.envelope)) ?? new Uint8Array())
       }
 
@@ -251,10 +249,8 @@ export class MailboxApi {
    * their next envelope is reported.
    */
   reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
-    void this.#request(owner, `messages/${ids.map(toBase64url).join()}?unreadable=1`, {
-      method: 'DELETE',
-      isOwn: true,
-    })
+    const path = `messages/${ids.map(toBase64url).join()}?unreadable=1`
+    void this.#request(owner, path, { method: 'DELETE', isOwn: true })
   }
 
   /** Publishes this client's prekeys, and rejects if that fails. */
@@ -276,7 +272,8 @@ export class MailboxApi {
     init: EdgeRequest,
   ): Promise<void> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT', isOwn: true })
-    const failure = `could not publish the ${path === 'access' ? 'access keys' : path}: ${this.origin}`
+    const what = path === 'access' ? 'access keys' : path
+    const failure = `could not publish the ${what}: ${this.origin}`
 
     if (answer === undefined) {
       throw new Error(`${failure} did not answer`)
@@ -295,19 +292,12 @@ export class MailboxApi {
     { isOwn = false, bytesMax = MAIL_RESPONSE_BYTES_MAX, ...init }: MailboxRequest = {},
   ): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
-    const { peer, device } = splitAddress(mailbox)
-    const isFirst = device === peer || device === this.#firstDevices.get(peer)
     const own = isOwn ? this.#ownDevice : undefined
-    const named = own?.id ?? (isFirst ? undefined : device)
-    const query = named === undefined ? '' : `${path.includes('?') ? '&' : '?'}device=${named}`
+    const url = this.#url(mailbox, path, own)
     const headers = { ...init.headers, ...(own && deviceHeaders(own)) }
 
     try {
-      const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, {
-        ...init,
-        headers,
-        signal,
-      })
+      const response = await this.#edge.fetch(url, { ...init, headers, signal })
 
       const bytes = await readStream(response.body, bytesMax)
       if (bytes === undefined) {
@@ -332,6 +322,19 @@ export class MailboxApi {
       return undefined // Callers retry, and `status().online` shows the outage.
     }
   }
+
+  #url(mailbox: DeviceAddress, path: string, own: DeviceCredentials | undefined): string {
+    const { peer, device } = splitAddress(mailbox)
+    const url = `v1/mailboxes/${peer}/${path}`
+
+    const isFirst = device === peer || device === this.#firstDevices.get(peer)
+    if (own === undefined && isFirst) {
+      return url
+    }
+
+    const separator = path.includes('?') ? '&' : '?'
+    return `${url}${separator}device=${own?.id ?? device}`
+  }
 }
 
 /** Returns a short opaque value from a response, or '' if it is not safe to store and send back. */
@@ -339,7 +342,7 @@ function readTag(value: unknown): string {
   return typeof value === 'string' && /^[\w-]{1,64}$/.test(value) ? value : ''
 }
 
-function refusalOf(answer: Answer | undefined): PutRefusal['reason'] {
+function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {
   if (answer === undefined) {
     return 'unreachable'
   }

@@ -72,17 +72,16 @@ export interface MailboxesListener {
 export interface MailServers {
   /** In order of preference. */
   readonly apis: readonly MailboxApi[]
-  /**
-   * False if some edge is unreachable, so a peer's mailbox may be at an edge that is not listed.
-   */
+  /** False if some edge is unreachable, so a peer's mailbox may be at one that is not listed. */
   readonly areAll: boolean
 }
 
-export function serversOf(
+export function listServers(
   { working, configured }: EdgeDirectory,
-  apiOf: (edge: EdgeAccess) => MailboxApi,
+  getApi: (edge: EdgeAccess) => MailboxApi,
 ): MailServers {
-  return { apis: working.map(apiOf), areAll: configured.every((edge) => working.includes(edge)) }
+  const areAll = configured.every((edge) => working.includes(edge))
+  return { apis: working.map(getApi), areAll }
 }
 
 interface Mailbox {
@@ -95,10 +94,7 @@ interface Mailbox {
   problem?: unknown
   nextPublication?: Alarm
   isConnected: boolean
-  /**
-   * True when the mailbox is connected and its prekeys are published, so other peers can write to
-   * it.
-   */
+  /** True when it is connected and its prekeys are published, so that peers can write to it. */
   isOpen: boolean
 }
 
@@ -145,7 +141,7 @@ export class Mailboxes {
   }
 
   get servers(): MailServers {
-    return serversOf(getEdges(this.#host), (edge) => this.#findOrOpen(edge).api)
+    return listServers(getEdges(this.#host), (edge) => this.#findOrOpen(edge).api)
   }
 
   start(): void {
@@ -206,8 +202,11 @@ export class Mailboxes {
         api.reportUnreadable(this.#mailState.address, unreadable)
       }
 
-      connection?.client.ack(ids.filter((id) => connection.client.held.has(toBase64url(id))))
-      connection?.client.flush()
+      if (connection !== undefined) {
+        const { client } = connection
+        client.ack(ids.filter((id) => client.held.has(toBase64url(id))))
+        client.flush()
+      }
     }
   }
 
@@ -312,11 +311,9 @@ export class Mailboxes {
       passWanted: () => client.requestPass(),
       lost: () => markLost(mailbox, socket.cause),
       ended: (error, reason) => {
-        this.#listener.ended(
-          reason === 'device-removed'
-            ? identityError(reason, 'this device has been removed')
-            : error,
-        )
+        const isRemoved = reason === 'device-removed'
+        const cause = isRemoved ? identityError(reason, 'this device has been removed') : error
+        this.#listener.ended(cause)
 
         markLost(mailbox, socket.cause ?? `the connection to the mailbox ended: ${reason}`)
         this.#reopening.dispatch({ kind: 'refused', mailbox, reason })
@@ -399,11 +396,9 @@ export class Mailboxes {
       return
     }
 
+    const delayMs = backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
     const retry = () => void this.#publish(mailbox, retries + 1)
-    mailbox.nextPublication = setAlarm(
-      nowMs() + backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS),
-      retry,
-    )
+    mailbox.nextPublication = setAlarm(nowMs() + delayMs, retry)
   }
 }
 

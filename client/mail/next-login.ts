@@ -16,11 +16,8 @@ import { fetchKeys, sealingSeedOf } from '../users/index.ts'
 
 /** Resolves to a bundle with the peer's verified sealing key. */
 export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bundle> {
-  const { sealingKey: signedPrekey } = await fetchKeys(host, host.edge, {
-    id,
-    userId: id,
-    previousIds: [],
-  })
+  const record = { id, userId: id, previousIds: [] }
+  const { sealingKey: signedPrekey } = await fetchKeys(host, host.edge, record)
 
   return {
     kind: 'bundle',
@@ -36,9 +33,8 @@ export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bund
  * or prekeys.
  */
 export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array) {
-  const signed = [
-    { seed: await sealingSeedOf(host), madeHour: 0, endHour: Infinity, eraseHour: Infinity },
-  ]
+  const seed = await sealingSeedOf(host)
+  const signed = [{ seed, madeHour: 0, endHour: Infinity, eraseHour: Infinity }]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
 
   return openEnvelope(host.suite, me, envelope, host.edge.clock.dateMs())

@@ -60,6 +60,11 @@ export function open(waypost: Waypost): void {
     },
   })
 
-  getEdges(host).on('online', (isOnline) => isOnline && ready())
+  getEdges(host).on('online', (isOnline) => {
+    if (isOnline) {
+      void ready()
+    }
+  })
+
   void ready()
 }

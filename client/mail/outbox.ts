@@ -7,11 +7,12 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { openAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
-import { ackKeyCodec, type Part } from '../../protocol/mail/envelope-content.ts'
+import { ackKeyCodec, type Heading, type Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
 import type {
   Batch,
+  Failure,
   Listing,
   OutboxEffect,
   OutboxInput,
@@ -23,6 +24,8 @@ import type { LeaderContext } from './leader-context.ts'
 import type { Receipts } from './receipts.ts'
 import { OUT_MESSAGES, OUT_STREAMS, PLAINTEXT } from './storage.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
+
+const DAMAGED: Failure = { code: 'storage-failed', message: 'the stored message is damaged' }
 
 export class Outbox {
   readonly machine: OutboxMachine
@@ -81,8 +84,7 @@ export class Outbox {
       return
     }
 
-    // Earlier mail to the same user has to follow the user first, or this message would overtake
-    // it.
+    // Earlier mail must move to the user's new identity first, or this message would overtake it.
     if (userId !== undefined) {
       for (const former of formerIds) {
         this.dispatch({ kind: 'replaced', userId, former, to })
@@ -225,7 +227,9 @@ export class Outbox {
     const frames = parts.map(
       (part) => ({ kind: 'content', accessKey, proof: undefined, part }) as const,
     )
-    if (!(await links.send(batch, frames))) {
+
+    const isSent = await links.send(batch, frames)
+    if (!isSent) {
       this.dispatch({ kind: 'linkFailed', to, device })
     }
   }
@@ -244,25 +248,12 @@ export class Outbox {
       }
 
       if (data === undefined) {
-        const failure = {
-          code: 'storage-failed',
-          message: 'the stored message is damaged',
-        } as const
-        this.#receipts.add({ message, state: 'failed', failure })
+        this.#receipts.add({ message, state: 'failed', failure: DAMAGED })
         this.dispatch({ kind: 'cancel', id: message.id })
         break
       }
 
-      const count = Math.ceil(data.length / MAIL_PART_BYTES_MAX)
-      for (let index = 0; index < count; index++) {
-        const start = index * MAIL_PART_BYTES_MAX
-        parts.push({
-          heading,
-          index,
-          count,
-          bytes: data.subarray(start, start + MAIL_PART_BYTES_MAX),
-        })
-      }
+      parts.push(...splitIntoParts(heading, data))
     }
 
     return parts
@@ -297,4 +288,13 @@ export class Outbox {
 
     this.#unsaved.clear()
   }
+}
+
+function splitIntoParts(heading: Heading, data: Uint8Array): Part[] {
+  const count = Math.ceil(data.length / MAIL_PART_BYTES_MAX)
+
+  return Array.from({ length: count }, (_, index) => {
+    const start = index * MAIL_PART_BYTES_MAX
+    return { heading, index, count, bytes: data.subarray(start, start + MAIL_PART_BYTES_MAX) }
+  })
 }

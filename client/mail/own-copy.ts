@@ -6,7 +6,7 @@ import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
 
-export function ownCopyOf(host: FeatureHost, message: OutgoingMessage): OutgoingMessage {
+export function createOwnCopy(host: FeatureHost, message: OutgoingMessage): OutgoingMessage {
   const { to, userId, data: original } = message
   return {
     ...message,

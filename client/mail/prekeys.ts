@@ -9,8 +9,8 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
+  deriveKeyPair,
   forgetOldPrekeys,
-  keyPairOf,
   makePrekeys,
   replenish,
   type SignedPrekey,
@@ -125,7 +125,7 @@ export class PrekeyPublisher {
       return false
     }
 
-    const { publicKey } = await keyPairOf(this.#state.suite, newest)
+    const { publicKey } = await deriveKeyPair(this.#state.suite, newest)
     return equalBytes(publicKey, signedPrekey)
   }
 
@@ -142,7 +142,8 @@ export class PrekeyPublisher {
     }
 
     const mayReplenish = nowMs() - this.#madeAtMs >= MAIL_REPLENISH_MS
-    if (!(await this.#isNewest(stock.signedPrekey))) {
+    const isCurrent = await this.#isNewest(stock.signedPrekey)
+    if (!isCurrent) {
       return this.#generate(replenish, mayReplenish ? MAIL_ONE_TIME_MAX : 0)
     }
 
@@ -171,7 +172,7 @@ export class PrekeyPublisher {
 
     this.#madeAtMs = nowMs()
 
-    const { publicKey } = await keyPairOf(suite, prekeys.signed[0] as SignedPrekey)
+    const { publicKey } = await deriveKeyPair(suite, prekeys.signed[0] as SignedPrekey)
     return { bytes: publication, signedPrekey: publicKey, oneTimeCount }
   }
 }

@@ -25,23 +25,18 @@ export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
-  const { edges, path, headers } = await mailboxOf(waypost, 'enablePush')
+  const { edges, path, headers } = await locateMailbox(waypost, 'enablePush')
   const manager = registration?.pushManager
   if (manager === undefined) {
-    throw new WaypostError(
-      'unsupported',
-      'enablePush: the service worker registration has no `pushManager`',
-      {
-        hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
-      },
-    )
+    const problem = 'enablePush: the service worker registration has no `pushManager`'
+    throw new WaypostError('unsupported', problem, {
+      hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
+    })
   }
 
-  const keys = await Promise.all(
-    edges.map(async (edge) => String((await (await request(edge, 'v1/push')).json()).key)),
-  )
-  const [key = '', other] = new Set(keys)
-  if (other !== undefined) {
+  const keys = await Promise.all(edges.map(fetchPushKey))
+  const [key = '', otherKey] = new Set(keys)
+  if (otherKey !== undefined) {
     throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {
       hint: 'Set the same PUSH_SECRET on all of them.',
     })
@@ -49,61 +44,67 @@ export async function enablePush(
 
   await activated(registration)
 
-  const old = await manager.getSubscription()
-
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
-  if (
-    old &&
-    toBase64url(new Uint8Array(old.options.applicationServerKey ?? new ArrayBuffer(0))) !== key
-  ) {
-    await old.unsubscribe()
+  const existing = await manager.getSubscription()
+  if (existing && !usesKey(existing, key)) {
+    await existing.unsubscribe()
   }
 
   const { endpoint } = await manager
     .subscribe({ userVisibleOnly: true, applicationServerKey: key })
     .catch((cause: Error) => {
-      const isDenied = cause.name === 'NotAllowedError'
-      const hint = isDenied
-        ? 'Call `Notification.requestPermission()` first.'
-        : "The browser's push service may be disabled or unreachable."
-      throw new WaypostError(
-        isDenied ? 'not-allowed' : 'unsupported',
-        'enablePush: the browser did not subscribe',
-        { cause, hint },
-      )
+      throw subscriptionError(cause)
     })
 
-  await Promise.all(
-    edges.map((edge) =>
-      request(edge, path, { method: 'PUT', headers, body: JSON.stringify({ endpoint }) }),
-    ),
-  )
+  const body = JSON.stringify({ endpoint })
+  await Promise.all(edges.map((edge) => request(edge, path, { method: 'PUT', headers, body })))
 
   await rememberSubscription(getFeatureHost(waypost, 'mail'), endpoint)
 }
 
 export async function disablePush(waypost: Waypost): Promise<void> {
-  const { edges, path, headers } = await mailboxOf(waypost, 'disablePush')
+  const { edges, path, headers } = await locateMailbox(waypost, 'disablePush')
   await rememberSubscription(getFeatureHost(waypost, 'mail'), undefined)
   await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE', headers })))
+}
+
+async function fetchPushKey(edge: EdgeAccess): Promise<string> {
+  const response = await request(edge, 'v1/push')
+  const { key } = await response.json()
+
+  return String(key)
+}
+
+function usesKey({ options }: PushSubscription, key: string): boolean {
+  const bytes = new Uint8Array(options.applicationServerKey ?? new ArrayBuffer(0))
+  return toBase64url(bytes) === key
+}
+
+function subscriptionError(cause: Error): WaypostError {
+  const problem = 'enablePush: the browser did not subscribe'
+
+  if (cause.name === 'NotAllowedError') {
+    const hint = 'Call `Notification.requestPermission()` first.'
+    return new WaypostError('not-allowed', problem, { cause, hint })
+  }
+
+  const hint = "The browser's push service may be disabled or unreachable."
+  return new WaypostError('unsupported', problem, { cause, hint })
 }
 
 /**
  * Waits for a newly registered service worker to activate, because a push subscription requires an
  * active service worker.
  */
-async function activated({
-  active,
-  installing,
-  waiting,
-}: ServiceWorkerRegistration): Promise<void> {
+async function activated(registration: ServiceWorkerRegistration): Promise<void> {
+  const { active, installing, waiting } = registration
   const worker = active ? undefined : (installing ?? waiting)
   while (worker && !['activating', 'activated', 'redundant'].includes(worker.state)) {
     await new Promise((resolve) => worker.addEventListener('statechange', resolve, { once: true }))
   }
 }
 
-async function mailboxOf(waypost: Waypost, caller: string) {
+async function locateMailbox(waypost: Waypost, caller: string) {
   const host = getFeatureHost(waypost, 'push')
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)

@@ -15,8 +15,9 @@ const RECEIPTS_MAX = 100_000
 const STARTUP_MS = MINUTE_MS
 
 interface Outcome {
-  readonly message: Pick<StoredReceipt, 'id' | 'userId' | 'channel'> &
-    Partial<Pick<StoredReceipt, 'to'>>
+  readonly message: Pick<StoredReceipt, 'id' | 'userId' | 'channel'> & {
+    readonly to?: StoredReceipt['to']
+  }
   readonly state: ReceiptState
   readonly failure?: Failure
 }

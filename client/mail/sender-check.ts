@@ -54,11 +54,13 @@ export class SenderCheck {
 
       const held = this.#held.get(from)
       if (held === undefined && isAdmitted(sender, message)) {
-        this.#verdicts.admit(message, userIdOf(sender))
+        this.#verdicts.admit(message, confirmedUserId(sender))
         return
       }
 
-      this.#held.set(from, (held ?? new Set<InboxMessage>()).add(message))
+      const messages = held ?? new Set<InboxMessage>()
+      messages.add(message)
+      this.#held.set(from, messages)
       this.#verdicts.hold(message)
 
       if (held === undefined) {
@@ -82,11 +84,15 @@ export class SenderCheck {
   #namedByRoom({ from, via }: InboxMessage): Sender | undefined {
     const { links, users } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
-    if (link?.userId === undefined) {
-      return link !== undefined && !links.hasLogins ? { kind: 'guest' } : undefined
+    if (link === undefined) {
+      return undefined
     }
 
     const { userId } = link
+    if (userId === undefined) {
+      return links.hasLogins ? undefined : { kind: 'guest' }
+    }
+
     return users.pins.table.contradicts(userId, from) ? undefined : { kind: 'user', userId }
   }
 
@@ -112,7 +118,7 @@ export class SenderCheck {
 
     for (const message of messages) {
       if (isAdmitted(sender, message)) {
-        this.#verdicts.admit(message, userIdOf(sender))
+        this.#verdicts.admit(message, confirmedUserId(sender))
       } else {
         this.#verdicts.refuse(message)
       }
@@ -173,6 +179,6 @@ function isAdmitted(sender: Sender | undefined, { storedAtMs = Infinity }: Inbox
   return sender?.kind === 'replaced' ? storedAtMs < sender.replacedAtMs : isKnown(sender)
 }
 
-function userIdOf(sender: Sender | undefined): string | undefined {
+function confirmedUserId(sender: Sender | undefined): string | undefined {
   return sender?.kind === 'user' || sender?.kind === 'replaced' ? sender.userId : undefined
 }

@@ -115,7 +115,8 @@ export class MailState {
           : peer.sessionRecord
         const sessionRecord = forgetOldKeys(sessions, dateMs)
 
-        if ((peer.departedAtMs ?? Infinity) + MAIL_LATE_MS < dateMs) {
+        const isLongGone = (peer.departedAtMs ?? Infinity) + MAIL_LATE_MS < dateMs
+        if (isLongGone) {
           this.#deletePeer(address, changes)
         } else if (sessionRecord !== peer.sessionRecord) {
           this.setPeer(address, { sessionRecord }, changes)
@@ -175,19 +176,22 @@ export class MailState {
     const strangers = [...this.#peers.values()].filter(({ isContact }) => !isContact)
     const evicted =
       strangers.find(({ sessionRecord }) => sessionRecord.sessions.length === 0) ?? strangers[0]
-    if (evicted !== undefined) {
-      this.#deletePeer(evicted.address, changes)
+    if (evicted === undefined) {
+      return false
     }
 
-    return evicted !== undefined
+    this.#deletePeer(evicted.address, changes)
+    return true
   }
 
   setPeer(address: DeviceAddress, fields: Partial<PeerState>, changes: Changes): void {
     const before = this.peer(address)
     const after = { ...before, ...fields }
+
     const [formerSession] = before.sessionRecord.sessions
     const [session] = after.sessionRecord.sessions
-    if (!(session && formerSession && equalBytes(session.id, formerSession.id))) {
+    const isSameSession = session && formerSession && equalBytes(session.id, formerSession.id)
+    if (!isSameSession) {
       after.settledAtMs = this.dateMs()
     }
 
@@ -200,7 +204,8 @@ export class MailState {
   saveAccessKey(address: DeviceAddress, accessKey: Uint8Array, changes: Changes): void {
     const known = this.#peers.get(address)?.accessKey
     const hasRoom = this.has(address) || this.#peers.size < MAIL_PEERS_MAX
-    if (hasRoom && !(known && equalBytes(known, accessKey))) {
+    const isUnchanged = known !== undefined && equalBytes(known, accessKey)
+    if (hasRoom && !isUnchanged) {
       this.setPeer(address, { accessKey: accessKey.slice() }, changes)
     }
   }
@@ -231,14 +236,12 @@ export class MailState {
         this.setPeer(address, { sessionRecord, envelopeIds: [] }, changes)
       } else if (list.hasRemovals && !known.sessionRecord.isStrict) {
         // After a removal, a session that the peer began may be a thief's.
-        this.setPeer(
-          address,
-          { sessionRecord: { ...known.sessionRecord, isStrict: true } },
-          changes,
-        )
+        const sessionRecord = { ...known.sessionRecord, isStrict: true }
+        this.setPeer(address, { sessionRecord }, changes)
       }
 
-      if (isBroken || (known.mailboxTag !== '' && known.mailboxTag !== mailboxTag)) {
+      const wasEmptied = known.mailboxTag !== '' && known.mailboxTag !== mailboxTag
+      if (isBroken || wasEmptied) {
         lost.push(device)
       }
     }

@@ -88,6 +88,19 @@ const UNADDRESSED_MESSAGE = t.record({
 export type StoredUnaddressed = t.Infer<typeof UNADDRESSED_MESSAGE>
 export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
 
+const DEVICE_CURSOR = t.record({
+  id: peerIdCodec,
+  stored: t.u64,
+  acknowledged: t.u64,
+  repeatAtMs: maybe(t.u48),
+})
+const ACK_KEY = t.record({
+  key: ackKeyCodec,
+  device: peerIdCodec,
+  through: t.u64,
+  isRetired: t.flag,
+})
+
 export const OUT_STREAMS = table(
   'outStream/',
   t.record({
@@ -99,15 +112,8 @@ export const OUT_STREAMS = table(
     listVersion: text,
     listedAtMs: t.u48,
     listedThrough: t.u64,
-    devices: t.list(
-      t.record({ id: peerIdCodec, stored: t.u64, acknowledged: t.u64, repeatAtMs: maybe(t.u48) }),
-      {
-        count: t.u8,
-      },
-    ),
-    keys: t.list(
-      t.record({ key: ackKeyCodec, device: peerIdCodec, through: t.u64, isRetired: t.flag }),
-    ),
+    devices: t.list(DEVICE_CURSOR, { count: t.u8 }),
+    keys: t.list(ACK_KEY),
   }),
 )
 
@@ -177,14 +183,15 @@ export const PEERS = table('peer/', PEER)
 /** Describes the stored messages that have reached no device or mailbox, if there are any. */
 export async function describeUnsentMail(storage: Storage): Promise<string | undefined> {
   const messages = await OUT_MESSAGES.read(storage)
-  const unsent = [
-    ...messages.filter(({ state }) => state === 'queued').map(({ to }) => to),
-    ...(await UNADDRESSED.read(storage)).map(({ userId }) => userId),
-  ]
+  const unaddressed = await UNADDRESSED.read(storage)
+
+  const queued = messages.filter(({ state }) => state === 'queued')
+  const unsent = [...queued.map(({ to }) => to), ...unaddressed.map(({ userId }) => userId)]
   if (unsent.length === 0) {
     return undefined
   }
 
+  const noun = unsent.length > 1 ? 'messages' : 'message'
   const recipients = [...new Set(unsent)].join(', ')
-  return `${unsent.length} message${unsent.length > 1 ? 's' : ''} to ${recipients}`
+  return `${unsent.length} ${noun} to ${recipients}`
 }

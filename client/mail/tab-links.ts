@@ -1,6 +1,7 @@
 // Lends this tab's links to the leader. Two endpoints first greet each other to name their devices,
 // which they do only once there is mail between them.
 
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -12,12 +13,10 @@ import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks, type RouterPort } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
-/**
- * How long the first message to an endpoint waits for its greeting, before it takes the mailbox.
- */
+/** How long the first message to an endpoint waits for its greeting, before it is mailed. */
 const GREETING_WAIT_MS = 2_000
 
-interface Greeted {
+interface GreetedEndpoint {
   readonly endpoint: Endpoint
   readonly answered: PromiseWithResolvers<void>
   waited?: Promise<void>
@@ -36,7 +35,7 @@ export class TabLinks {
   readonly #port: RouterPort
   readonly #device: PeerId
   readonly #listener: LinksListener
-  readonly #greeted = new Map<string, Greeted>()
+  readonly #greeted = new Map<string, GreetedEndpoint>()
 
   constructor(host: FeatureHost, port: RouterPort, device: PeerId, listener: LinksListener) {
     this.#host = host
@@ -65,7 +64,7 @@ export class TabLinks {
     }
 
     if (!this.#greeted.has(endpoint.connectionId)) {
-      this.#sayHello(endpoint, true)
+      this.#sayHello(endpoint, { wantsReply: true })
     }
 
     const greeted = this.#remember(endpoint)
@@ -78,7 +77,7 @@ export class TabLinks {
     for (const { endpoint, link } of this.#greeted.values()) {
       if (link !== undefined) {
         this.#listener.toLeader({ kind: 'linkOpened', link })
-        this.#sayHello(endpoint, false)
+        this.#sayHello(endpoint, { wantsReply: false })
       }
     }
 
@@ -101,11 +100,9 @@ export class TabLinks {
 
   forward(link: MailLink, frames: readonly LinkFrame[]): void {
     const endpoint = this.#greeted.get(link.endpoint)?.endpoint
-    if (
-      endpoint === undefined ||
-      !this.#isVisible(endpoint) ||
-      endpoint.access?.userId !== link.userId
-    ) {
+    const isUsable =
+      endpoint !== undefined && this.#isVisible(endpoint) && endpoint.access?.userId === link.userId
+    if (!isUsable) {
       this.#forget(link.endpoint)
       return
     }
@@ -117,11 +114,9 @@ export class TabLinks {
     }
   }
 
-  /**
-   * A frame that is lost is repeated through the mailbox, so a failure only ends the link's use.
-   */
+  /** A lost frame is repeated through the mailbox, so a failure only ends the link's use. */
   send(endpoint: Endpoint, frame: LinkFrame): void {
-    const priority = frame.kind === 'content' ? (frame.part?.heading.priority ?? 'low') : 'critical'
+    const priority = framePriority(frame)
     this.#host.peers
       .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
       .catch(() => this.#forget(endpoint.connectionId))
@@ -154,7 +149,7 @@ export class TabLinks {
     } else if (!this.#greeted.has(from.connectionId)) {
       // We have forgotten this endpoint. A greeting makes it start again.
       this.#remember(from)
-      this.#sayHello(from, true)
+      this.#sayHello(from, { wantsReply: true })
     }
   }
 
@@ -171,7 +166,7 @@ export class TabLinks {
     }
 
     if (wantsReply) {
-      this.#sayHello(from, false)
+      this.#sayHello(from, { wantsReply: false })
     }
 
     greeted.link = {
@@ -189,18 +184,16 @@ export class TabLinks {
     }
   }
 
-  #sayHello(endpoint: Endpoint, wantsReply: boolean): void {
+  #sayHello(endpoint: Endpoint, { wantsReply }: { readonly wantsReply: boolean }): void {
     this.send(endpoint, { kind: 'hello', wantsReply, device: this.#device })
   }
 
-  /**
-   * Links that only other features use carry no mail, or strangers could avoid the proof of work.
-   */
+  /** Links that only other features use carry no mail, or strangers could avoid proofs of work. */
   #isVisible(endpoint: Endpoint): boolean {
     return this.#port.endpointOf(endpoint)?.connectionId === endpoint.connectionId
   }
 
-  #remember(endpoint: Endpoint): Greeted {
+  #remember(endpoint: Endpoint): GreetedEndpoint {
     const greeted = this.#greeted.get(endpoint.connectionId) ?? {
       endpoint,
       answered: Promise.withResolvers<void>(),
@@ -219,4 +212,13 @@ export class TabLinks {
       this.#listener.toLeader({ kind: 'linkClosed', link: greeted.link })
     }
   }
+}
+
+/** Greetings and acknowledgements go ahead of all messages. */
+function framePriority(frame: LinkFrame): Priority {
+  if (frame.kind !== 'content') {
+    return 'critical'
+  }
+
+  return frame.part?.heading.priority ?? 'low'
 }

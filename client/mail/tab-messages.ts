@@ -65,7 +65,7 @@ export type ToLeader =
       readonly via: Via
       readonly frame: LinkFrame
     }
-  /** `joined` asks for the unhandled messages, and `flush` sends the owed acknowledgements now. */
+  /** `joined` asks for the unhandled messages, and `flush` sends the pending acknowledgements. */
   | { readonly kind: 'joined' | 'flush' }
 
 export type FromLeader =

@@ -14,7 +14,7 @@ import {
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import type { Outbox } from './outbox.ts'
-import { ownCopyOf } from './own-copy.ts'
+import { createOwnCopy } from './own-copy.ts'
 import type { Receipts } from './receipts.ts'
 import { type StoredUnaddressed, UNADDRESSED } from './storage.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
@@ -154,7 +154,7 @@ export class Unaddressed {
     this.#outbox.add(message, { wasStored: true })
 
     if (copyToSelf && !isRepeated) {
-      this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
+      this.#outbox.add(createOwnCopy(host, message), { wasStored: true })
     }
   }
 }

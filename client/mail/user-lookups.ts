@@ -71,6 +71,7 @@ export function isTemporary(error: unknown): boolean {
   return error instanceof WaypostError && codes.includes(error.code)
 }
 
+/** Returns the pending promise for this key, and calls `load` only if there is none. */
 function shared<Key, Value>(
   pending: Map<Key, Promise<Value>>,
   key: Key,

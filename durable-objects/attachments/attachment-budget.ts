@@ -6,17 +6,17 @@ import {
   ATTACHMENT_BUDGET_SCALE,
   addStored,
   charge,
-  costOf,
   NO_UPLOADS,
   type UploadTotals,
+  uploadCost,
 } from '../../protocol/attachments/budget.ts'
 import {
   type AttachmentBudgetService,
   type AttachmentEntry,
   type AttachmentPage,
   type AttachmentSearch,
-  addressIn,
   type ChunkCharge,
+  parseObjectName,
 } from '../../protocol/attachments/service.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
@@ -57,13 +57,13 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const unpaid = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
     const record = kv.get<ChargeRecord>(CHARGES + attachment) ?? unpaid
 
-    const charged = costOf(size, index)
+    const charged = uploadCost(size, index)
     if (charged.bytes <= record.charged.bytes) {
       return undefined
     }
 
     const cost = minus(charged, record.charged)
-    const remaining = minus(costOf(size), record.charged)
+    const remaining = minus(uploadCost(size), record.charged)
     const upload = { payer: record.payer, cost, remaining, nowMs }
     const result = charge(this.#totals, upload, this.#scale)
     if (result.kind === 'refused') {
@@ -92,11 +92,12 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const rows = [...this.#storage.kv.list<ChargeRecord>({ prefix, startAfter, limit: PAGE_ROWS })]
 
     const entries = rows.map(([key, { userId, size, uploadedAtMs }]): AttachmentEntry => {
-      return { ...addressIn(key.slice(CHARGES.length)), userId, size, uploadedAtMs }
+      return { ...parseObjectName(key.slice(CHARGES.length)), userId, size, uploadedAtMs }
     })
-    const attachments = entries.filter(
-      ({ room, userId }) => room === (search.room ?? room) && userId === (search.userId ?? userId),
-    )
+    const matchesSearch = ({ room, userId }: AttachmentEntry) =>
+      (search.room == null || room === search.room) &&
+      (search.userId == null || userId === search.userId)
+    const attachments = entries.filter(matchesSearch)
 
     const lastKey = rows[PAGE_ROWS - 1]?.[0]
     return { attachments, next: lastKey?.slice(prefix.length) }

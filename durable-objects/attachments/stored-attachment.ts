@@ -7,8 +7,8 @@ import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentService,
-  attachmentBudgetOf,
   type ChunkUpload,
+  getAttachmentBudget,
   type PutResult,
 } from '../../protocol/attachments/service.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -32,14 +32,14 @@ const chunkKey = (index: number) => `chunk/${index}`
 
 export class StoredAttachment implements AttachmentService {
   readonly #storage: DurableObjectStorage
-  readonly #budget: ReturnType<typeof attachmentBudgetOf>
+  readonly #budget: ReturnType<typeof getAttachmentBudget>
   readonly #name: string
   /** Uploads and deletions wait for the budget, and must not overtake each other meanwhile. */
   readonly #changes = new SerialQueue()
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
     this.#storage = ctx.storage
-    this.#budget = attachmentBudgetOf(env)
+    this.#budget = getAttachmentBudget(env)
     this.#name = name
   }
 

@@ -1,7 +1,7 @@
 // The attachments that belong to a document. Their chunks are in objects of their own, so that a
 // large file never delays an edit. The document lists them only in order to delete them with it.
 
-import { attachmentAt } from '../../protocol/attachments/service.ts'
+import { getAttachment } from '../../protocol/attachments/service.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
@@ -68,6 +68,6 @@ export class AttachmentList {
   }
 
   #attachment(id: string) {
-    return attachmentAt(this.#env, this.#ctx.id.name ?? '', id)
+    return getAttachment(this.#env, this.#ctx.id.name ?? '', id)
   }
 }

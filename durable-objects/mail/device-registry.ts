@@ -79,7 +79,8 @@ export class DeviceRegistry {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
     if (!this.#kv.get<Tombstone>(key)?.outlivesMailbox) {
-      const { loggedInAtMs } = removableDevices(this.roster).find((each) => each.id === id) ?? {}
+      const devices = removableDevices(this.roster)
+      const loggedInAtMs = devices.find((device) => device.id === id)?.loggedInAtMs
       this.#kv.put<Tombstone>(key, { outlivesMailbox: isUser && !isSelf, loggedInAtMs })
     }
 

@@ -1,6 +1,7 @@
 // Tracks when a mailbox's owner was last seen, and detects abandoned mailboxes so that their
 // storage and metrics can be deleted.
 
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
 import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
@@ -13,7 +14,7 @@ import { DeviceRegistry } from './device-registry.ts'
  * The time of the owner's last connection is stored only to this precision, because each update
  * costs a row write.
  */
-const EXPIRY_PRECISION_MS = 7 * 24 * 3_600_000
+const EXPIRY_PRECISION_MS = 7 * DAY_MS
 
 export interface MailboxNamespace {
   getByName(name: string): { opened(): Promise<boolean> }
@@ -51,9 +52,13 @@ export class MailboxExpiry {
       return
     }
 
-    this.#ctx.waitUntil(
-      budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()),
-    )
+    const postponing = budget.tryToPay(payer, ownerCost(1)).then((isPaid) => {
+      if (isPaid) {
+        this.#postpone()
+      }
+    })
+
+    this.#ctx.waitUntil(postponing)
   }
 
   /** Returns the time at which the mailbox will count as abandoned. */
@@ -76,17 +81,17 @@ export class MailboxExpiry {
    * alarm. Call this only when the mailbox is empty.
    */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
-    const atMs =
-      (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()
+    const storedMs = isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
+    const atMs = storedMs ?? this.#postpone()
     if (atMs > Date.now()) {
       return this.#alarm.noLaterThan(atMs)
     }
 
     // Block other requests, so that no put is confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
-      const isReleased = async () =>
-        !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
-      if (await isReleased().catch(() => false)) {
+      // If another object cannot be reached, we keep the mailbox and check again later.
+      const isReleased = await this.#release().catch(() => false)
+      if (isReleased) {
         await erase()
       } else {
         this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
@@ -94,25 +99,29 @@ export class MailboxExpiry {
     })
   }
 
-  /**
-   * Returns true if this mailbox holds the device list and another device's mailbox still exists.
-   */
+  /** Removes the mailbox from the metrics. Resolves to false if the mailbox is still needed. */
+  async #release(): Promise<boolean> {
+    if (await this.#isNeeded()) {
+      return false
+    }
+
+    await this.#reporter.remove()
+    return true
+  }
+
+  /** True if this mailbox holds the device list and another device's mailbox still exists. */
   async #isNeeded(): Promise<boolean> {
-    const mailbox = parseMailboxName(this.#ctx.id.name)
-    if (
-      mailbox === undefined ||
-      this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id)
-    ) {
+    const { name } = this.#ctx.id
+    const mailbox = parseMailboxName(name)
+    const isFirst = mailbox !== undefined && name === mailboxObjectName(mailbox.network, mailbox.id)
+    if (!isFirst) {
       return false
     }
 
     const { devices } = new DeviceRegistry(this.#ctx.storage).roster
     for (let slot = 1; slot < devices.length; slot++) {
-      if (
-        await this.#mailboxes
-          .getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
-          .opened()
-      ) {
+      const other = this.#mailboxes.getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
+      if (await other.opened()) {
         return true
       }
     }

@@ -1,15 +1,14 @@
 // Web Push for a mailbox: wakes the owner's device when mail arrives while that device is offline.
 // The push has no content.
 
+import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
 
 /** An offline device gets at most one push per interval, however much mail arrives. */
-const PUSH_EVERY_MS = 600_000
-/**
- * If the push service does not accept a push, the next push may be sent after this shorter delay.
- */
+const PUSH_INTERVAL_MS = 10 * MINUTE_MS
+/** If the push service does not accept a push, the next may be sent after this shorter delay. */
 const PUSH_RETRY_MS = 30_000
 const PUSH_TIMEOUT_MS = 5_000
 /** How long the push service stores a push for a device that is switched off. */
@@ -17,15 +16,13 @@ const PUSH_TTL_S = 7 * 86_400
 
 export type PushSettings = RawValuesOf<typeof PUSH_SETTINGS>
 
-interface Stored extends Subscription {
+interface StoredSubscription extends Subscription {
   /** No push is sent before this time. */
   readonly quietUntilMs: number
 }
 
 const KEY = 'push'
-/**
- * Stored in place of a deleted subscription, so that unsubscribing does not reset the quiet period.
- */
+/** Stored in place of a deleted subscription, so that unsubscribing keeps the quiet period. */
 const NONE: Subscription = { endpoint: '', contact: '' }
 /** The statuses with which a push service reports that a subscription has ended. */
 const GONE = [404, 410]
@@ -49,7 +46,7 @@ export class Pusher {
     }
 
     const { kv } = this.#ctx.storage
-    const quietUntilMs = kv.get<Stored>(KEY)?.quietUntilMs ?? 0
+    const quietUntilMs = kv.get<StoredSubscription>(KEY)?.quietUntilMs ?? 0
     if (subscription === null && quietUntilMs <= Date.now()) {
       kv.delete(KEY)
     } else if (this.#stored?.endpoint !== subscription?.endpoint) {
@@ -72,7 +69,7 @@ export class Pusher {
       return
     }
 
-    this.#store(stored, Date.now() + PUSH_EVERY_MS)
+    this.#store(stored, Date.now() + PUSH_INTERVAL_MS)
     this.#ctx.waitUntil(this.#push(stored))
   }
 
@@ -91,12 +88,12 @@ export class Pusher {
     }
   }
 
-  get #stored(): Stored | undefined {
+  get #stored(): StoredSubscription | undefined {
     if (!this.#settings.PUSH_SECRET) {
       return undefined
     }
 
-    const stored = this.#ctx.storage.kv.get<Stored>(KEY)
+    const stored = this.#ctx.storage.kv.get<StoredSubscription>(KEY)
     return stored?.endpoint === NONE.endpoint ? undefined : stored
   }
 
@@ -106,10 +103,10 @@ export class Pusher {
 
   async #push(subscription: Subscription): Promise<void> {
     const status = await this.#send(subscription).catch(() => undefined)
-    if (
-      this.#stored?.endpoint !== subscription.endpoint ||
-      (status !== undefined && status < 300)
-    ) {
+
+    const isReplaced = this.#stored?.endpoint !== subscription.endpoint
+    const isAccepted = status !== undefined && status < 300
+    if (isReplaced || isAccepted) {
       return
     }
 

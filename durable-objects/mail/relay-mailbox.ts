@@ -38,7 +38,7 @@ import {
   ANNOUNCEMENTS_HEADER,
   encodeMail,
   HELLO_HEADER,
-  helloOf,
+  tryDecodeHello,
   tryDecodeMail,
   tryDecodePutRequest,
   trySplitPutBatch,
@@ -173,7 +173,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   // ---- the owner's socket -----------------------------------------------------------------------
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
-    const hello = helloOf(upgrade.headers.get(HELLO_HEADER) ?? '')
+    const hello = tryDecodeHello(upgrade.headers.get(HELLO_HEADER) ?? '')
     if (this.#mailbox === undefined || hello === undefined) {
       return BAD_REQUEST
     }
@@ -188,29 +188,35 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.sockets.close(before, 'superseded')
     }
 
-    const machine = this.#machine
+    // This loads the machine before the socket is added, or it would try to resume that socket.
+    const stored = this.#machine.stats(Date.now()).envelopes
     this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
-
-    const ready = {
-      kind: 'ready',
-      version: WIRE_VERSION,
-      keepAliveMs: KEEP_ALIVE_MS,
-      stored: machine.stats(Date.now()).envelopes,
-      oneTimeLeft: this.#owner.oneTimeLeft,
-    } as const
-
-    const head = this.#owner.prekeyHead()
-    const publicKey = head && readHead(head)?.publicKey
-    const announcements = upgrade.headers.get(ANNOUNCEMENTS_HEADER)?.match(/[^,]+/g) ?? []
-    this.#sendToOwner([
-      encodeMail(ready),
-      ...(publicKey ? [encodeMail({ kind: 'signedPrekey', publicKey })] : []),
-      ...announcements.flatMap((text) => fromBase64url(text) ?? []),
-    ])
+    this.#sendToOwner(this.#openingFrames(upgrade, stored))
 
     this.#pusher.ownerConnected()
     this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
     return undefined
+  }
+
+  /** Returns the frames with which each connection begins. */
+  #openingFrames(upgrade: Upgrade, stored: number): Uint8Array[] {
+    const ready = encodeMail({
+      kind: 'ready',
+      version: WIRE_VERSION,
+      keepAliveMs: KEEP_ALIVE_MS,
+      stored,
+      oneTimeLeft: this.#owner.oneTimeLeft,
+    })
+    const frames: Uint8Array[] = [ready]
+
+    const head = this.#owner.prekeyHead()
+    const publicKey = head && readHead(head)?.publicKey
+    if (publicKey !== undefined) {
+      frames.push(encodeMail({ kind: 'signedPrekey', publicKey }))
+    }
+
+    const announcements = upgrade.headers.get(ANNOUNCEMENTS_HEADER)?.match(/[^,]+/g) ?? []
+    return [...frames, ...announcements.flatMap((text) => fromBase64url(text) ?? [])]
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -222,6 +228,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.sockets.noteActive(socket)
+
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
     const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
@@ -233,13 +240,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
-    if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
+    const tokens = wantsPass ? TOKEN_COST.pass : TOKEN_COST.message
+
+    if (!this.sockets.spend(socket, OWNER_RATE, tokens)) {
       this.sockets.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
     } else if (wantsPass) {
       this.ctx.waitUntil(this.#renewPass(socket))
     } else if (frame?.kind !== 'ack') {
-      const code = isTooLarge ? 'too-large' : frame === undefined ? 'malformed' : 'unexpected'
+      const undecodedCode = isTooLarge ? 'too-large' : 'malformed'
+      const code = frame === undefined ? undecodedCode : 'unexpected'
       this.sockets.noteDropped(socket, code)
       sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
     }
@@ -255,13 +265,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    await this.#expiry.check(this.sockets.all.size > 0 || this.#verifying > 0, () => {
+    const isInUse = this.sockets.all.size > 0 || this.#verifying > 0
+    await this.#expiry.check(isInUse, () => {
       this.#loadedMachine = undefined
       return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
     })
   }
 
-  // ---- RPC methods, called by the Worker and by other mailboxes ------------------------------
+  // ---- envelopes (these and the following methods are called by RPC) ----------------------------
 
   /**
    * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if
@@ -295,12 +306,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#verifying++
 
     try {
-      const { puts, refusal } = await this.#proofs.verify(
-        requests,
-        audience,
-        address,
-        this.#owner.access(),
-      )
+      const rules = this.#owner.access()
+      const { puts, refusal } = await this.#proofs.verify(requests, audience, address, rules)
 
       if (refusal !== undefined) {
         this.#machine.countRefusal(refusal)
@@ -331,15 +338,18 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
     const storedBytes = () => this.#machine.stats(Date.now()).bytes
-    const before = storedBytes()
+    const bytesBefore = storedBytes()
     const { deleted } = this.#receive({ kind: 'ack', ids })
-    const freed = before - storedBytes()
+
+    const freed = bytesBefore - storedBytes()
     if (freed >= RELEASED_BYTES_MIN) {
       this.ctx.waitUntil(this.#budget.release(freed))
     }
 
     return deleted
   }
+
+  // ---- prekeys and access -----------------------------------------------------------------------
 
   /**
    * Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no
@@ -408,14 +418,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
 
-    const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
-    if (textOf(rules) === textOf(this.#owner.access())) {
+    const serialize = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
+    if (serialize(rules) === serialize(this.#owner.access())) {
       return
     }
 
     await this.#budget.pay(payer, ownerCost(1))
     this.#owner.setAccess(rules)
   }
+
+  // ---- devices ----------------------------------------------------------------------------------
 
   roster() {
     return this.#registry.roster
@@ -541,11 +553,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
   }
 
-  // ---- internal ------------------------------------------------------------------------------
+  // ---- internal ---------------------------------------------------------------------------------
 
-  /**
-   * Created lazily, because many calls do not need the machine and loading its index is expensive.
-   */
+  /** Created lazily, because many calls do not need the machine, and its index is slow to load. */
   get #machine(): MailboxMachine {
     if (this.#loadedMachine !== undefined) {
       return this.#loadedMachine
@@ -565,9 +575,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Nothing is awaited between the writes, so the platform commits them together. */
   async #payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
     const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
-    const costOf = (put: Put) =>
+    const putCost = (put: Put) =>
       envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
-    const paid = puts.slice(0, await this.#budget.payInOrder(payer, puts.map(costOf)))
+    const paidCount = await this.#budget.payInOrder(payer, puts.map(putCost))
+    const paid = puts.slice(0, paidCount)
+
     this.sockets.closeExpired()
     this.#storeError = undefined
 
@@ -576,6 +588,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     let needsPush = false
 
     for (const put of paid) {
+      // After a refusal the remaining puts are not attempted, but they are still refunded.
       const outcome: PutOutcome =
         refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
       if (outcome.ok) {
@@ -587,7 +600,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       if (outcome.ok && !outcome.known) {
         needsPush ||= wakesOwner(put)
       } else {
-        this.#budget.refund(payer, costOf(put))
+        this.#budget.refund(payer, putCost(put))
       }
     }
 
@@ -648,20 +661,29 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const frames: Uint8Array[] = []
 
     for (const effect of this.#machine.receive(input, Date.now())) {
-      if (effect.kind === 'deleted') {
-        result.deleted = effect.envelopes
-      } else if (effect.kind === 'outcome') {
-        result.outcome = effect.outcome
-      } else if (effect.kind === 'storeFailed') {
-        this.#storeFailures++
-        this.#storeError = effect.error
-      } else if (effect.kind === 'push') {
-        frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
-      } else {
-        for (const [socket, owner] of this.sockets.all) {
-          owner.state = effect.state
-          this.sockets.save(socket)
-        }
+      switch (effect.kind) {
+        case 'deleted':
+          result.deleted = effect.envelopes
+          break
+
+        case 'outcome':
+          result.outcome = effect.outcome
+          break
+
+        case 'storeFailed':
+          this.#storeFailures++
+          this.#storeError = effect.error
+          break
+
+        case 'push':
+          frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
+          break
+
+        case 'save':
+          for (const [socket, owner] of this.sockets.all) {
+            owner.state = effect.state
+            this.sockets.save(socket)
+          }
       }
     }
 
@@ -717,6 +739,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 const wakesOwner = ({ priority }: Put) => priority !== 'low'
 
 function randomIncarnation(): number {
-  const [high, low] = crypto.getRandomValues(new Uint32Array(2)) as unknown as [number, number]
+  const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2))
   return (high * 2 ** 32 + low) % SEQ_LIMIT
 }

@@ -111,6 +111,7 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
   }
 
   remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
+    // The first row is emptied instead of deleted, so that the same write can store the counters.
     const [emptied, ...deleted] = new Set(heads.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []))
     if (emptied === undefined) {
       return
@@ -202,6 +203,7 @@ export class SqliteOwnerStore implements OwnerStore {
     const number = (this.#newestPublication()?.number ?? 0) + 1
     const row = { number, left: oneTime.length, head, oneTime: t.encode(ONE_TIME_PREKEYS, oneTime) }
     const oldestRetained = keepsPrevious ? number - 1 : number
+
     this.#tables.transaction(() => {
       db.delete(publications).where(lt(publications.number, oldestRetained)).run()
       db.insert(publications).values(row).run()
@@ -247,13 +249,9 @@ export class SqliteOwnerStore implements OwnerStore {
 
   #newestPublication() {
     const { number, head } = publications
-    return this.#tables
-      .read()
-      ?.db.select({ number, head })
-      .from(publications)
-      .orderBy(desc(number))
-      .limit(1)
-      .get()
+    const db = this.#tables.read()?.db
+
+    return db?.select({ number, head }).from(publications).orderBy(desc(number)).limit(1).get()
   }
 
   #storedRules(): AccessRules | undefined {

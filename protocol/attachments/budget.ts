@@ -73,7 +73,7 @@ export interface Upload {
  * Returns the cost of a file whose chunks have arrived from the last one down to `index`. Each
  * chunk is written once and deleted once, and changes two rows of the ledger.
  */
-export function costOf(size: number, index = 0): Amount {
+export function uploadCost(size: number, index = 0): Amount {
   const chunks = chunkCount(size) - index
   const bytes = size - index * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
   return plus(OBJECT_COST, { rows: 4 * chunks, bytes })
@@ -90,9 +90,10 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
   }
 
   const day = dayOf(nowMs)
-  const totals = day > before.day ? { ...before, day, today: NOTHING, payers: new Map() } : before
+  const isNewDay = day > before.day
+  const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 
-  const problem = payer === undefined ? undefined : problemOf(totals, payer, remaining, scale)
+  const problem = payer === undefined ? undefined : findShortfall(totals, payer, remaining, scale)
   if (problem !== undefined) {
     return { kind: 'refused', problem }
   }
@@ -120,7 +121,8 @@ export function addStored(
   return { ...totals, storedBytes: totals.storedBytes + bytes, storedByPayer }
 }
 
-function problemOf(totals: UploadTotals, payer: number, cost: Amount, scale: number) {
+/** Says which budget cannot cover the cost. Returns undefined if all of them can. */
+function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale: number) {
   const fits = (amount: Amount, { rows, bytes }: Amount, share = 1) =>
     covers({ rows: rows * scale * share, bytes: bytes * scale * share }, amount)
 

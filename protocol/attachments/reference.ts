@@ -41,8 +41,8 @@ export function parseReference(value: unknown): ParsedReference | undefined {
     return undefined
   }
 
-  const keyBytes = bytesOf(key, SIZES.aeadKey)
-  const hashBytes = bytesOf(hash, SIZES.hash)
+  const keyBytes = decodeFixed(key, SIZES.aeadKey)
+  const hashBytes = decodeFixed(hash, SIZES.hash)
   if (keyBytes === undefined || hashBytes === undefined || !isId(id, ATTACHMENT_ID_BYTES)) {
     return undefined
   }
@@ -78,10 +78,14 @@ function isSize(size: unknown): size is number {
 }
 
 function isId(text: unknown, length: number): text is string {
-  return bytesOf(text, length) !== undefined
+  return decodeFixed(text, length) !== undefined
 }
 
-function bytesOf(text: unknown, length: number): Uint8Array | undefined {
-  const hasLength = typeof text === 'string' && text.length === Math.ceil((length * 4) / 3)
-  return hasLength ? fromBase64url(text) : undefined
+function decodeFixed(text: unknown, length: number): Uint8Array | undefined {
+  const encodedLength = Math.ceil((length * 4) / 3)
+  if (typeof text !== 'string' || text.length !== encodedLength) {
+    return undefined
+  }
+
+  return fromBase64url(text)
 }

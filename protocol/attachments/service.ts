@@ -72,17 +72,19 @@ export interface AttachmentBudgetService {
 }
 
 /** `place` is the network, or the name of the document's object, which starts with the network. */
-export function attachmentAt(env: ServiceEnv, place: string, id: string) {
+export function getAttachment(env: ServiceEnv, place: string, id: string) {
   return serviceClient<AttachmentService>(env, 'attachment', `${place}/${id}`)
 }
 
 /** Reads the name `network/id`, `network/document/id` or `network/document/room/id`. */
-export function addressIn(name: string): AttachmentAddress {
+export function parseObjectName(name: string): AttachmentAddress {
   const [, document, ...roomParts] = name.split('/').slice(0, -1)
   const id = name.slice(name.lastIndexOf('/') + 1)
-  return { id, document, room: roomParts.length === 0 ? undefined : roomParts.join('/') }
+  const room = roomParts.length === 0 ? undefined : roomParts.join('/')
+
+  return { id, document, room }
 }
 
-export function attachmentBudgetOf(env: ServiceEnv) {
+export function getAttachmentBudget(env: ServiceEnv) {
   return serviceClient<AttachmentBudgetService>(env, 'attachment-budget')
 }

@@ -35,8 +35,10 @@ export const PREKEY_DRAW_COST = ownerCost(2)
  * clearing the record of who has taken prekeys, and recording what was paid. A mailbox retains two
  * publications, so its owner never pays for the bytes of more than two.
  */
-export const publicationCost = (bytes: number, paidBytes: number) =>
-  ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
+export function publicationCost(bytes: number, paidBytes: number): Cost {
+  const unpaidBytes = Math.max(0, 2 * bytes - paidBytes)
+  return ownerCost(6, Math.min(bytes, unpaidBytes))
+}
 
 /**
  * Freed space is credited back to the budget only if it is at least this large, because each credit
@@ -50,8 +52,11 @@ export const RELEASED_BYTES_MIN = 64 * KIB
  * fire and be set again. `extraRows` is the cost of a push notification, if one may be sent.
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
+  const baseRows = ttlMs < DAY_MS ? 6 : 5
+  const creditRows = bytes < RELEASED_BYTES_MIN ? 0 : 1
+
   return {
-    rows: (ttlMs < DAY_MS ? 6 : 5) + (bytes < RELEASED_BYTES_MIN ? 0 : 1) + extraRows,
+    rows: baseRows + creditRows + extraRows,
     bytes: bytes + KIB,
     retentionDays: Math.ceil(Math.min(ttlMs, MAIL_TTL_MAX_MS) / DAY_MS),
   }

@@ -123,13 +123,13 @@ const PUT_BATCH = t.list(t.sized(t.rest, t.u32), { max: MAIL_BATCH_ENVELOPES_MAX
  * never has to grow.
  */
 const FIELDS_BYTES_MAX = 160
+const SMALL_FRAME_BYTES = 32
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {
-  return t.encode(
-    MAIL_CODEC,
-    frame,
-    frame.kind === 'envelope' ? FIELDS_BYTES_MAX + frame.envelope.length : 32,
-  )
+  const capacity =
+    frame.kind === 'envelope' ? FIELDS_BYTES_MAX + frame.envelope.length : SMALL_FRAME_BYTES
+
+  return t.encode(MAIL_CODEC, frame, capacity)
 }
 
 /** Returns undefined if the frame is malformed. Its byte fields are views of `bytes`. */
@@ -181,14 +181,14 @@ export function offeredHello(offered: string | null | undefined): HelloFrame | u
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()
     if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) {
-      return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
+      return tryDecodeHello(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
     }
   }
 
   return undefined
 }
 
-export function helloOf(encoded: string): HelloFrame | undefined {
+export function tryDecodeHello(encoded: string): HelloFrame | undefined {
   const bytes = fromBase64url(encoded)
   const frame = bytes && tryDecodeMail(bytes)
   return frame?.kind === 'hello' ? frame : undefined

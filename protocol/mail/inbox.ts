@@ -6,7 +6,10 @@
 // 1. A stream's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, its sender has given it up, or is blocked.
 // 3. An accepted message stays stored until the application has handled or refused it.
-// 4. An acknowledgement is owed, across restarts, until the sender or its mailbox has stored it.
+// 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
+//
+// A message is *unheard* while the application has no listener on its channel. A part is *held*
+// while it waits for the other parts of its message, or for an earlier message.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import { concat } from '../core/base/bytes.ts'
@@ -46,8 +49,8 @@ const HANDLING_MAX = 64
 const UNHEARD_SHARE_MAX = 0.9
 
 /**
- * None is refused until they have taken `share` of the inbox for `waitMs`, without one being read.
- * That gives a late listener time, and a flood cannot renew the wait.
+ * No unheard message is refused until such messages have filled `share` of the inbox for `waitMs`,
+ * and none of them was read. That gives a late listener time, and a flood cannot renew the wait.
  */
 const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
 
@@ -138,7 +141,7 @@ export type InboxInput =
   /** Ends a `mailAck`, whether or not it was settled. */
   | { readonly kind: 'ackEnded'; readonly from: PeerId; readonly stream: string }
   | { readonly kind: 'linked'; readonly from: PeerId }
-  /** Mails the owed acknowledgements now, because the network is back or the page may close. */
+  /** Mails the pending acknowledgements now, because the network is back or the page may close. */
   | { readonly kind: 'flush' }
   | { readonly kind: 'wake' }
 
@@ -165,9 +168,9 @@ export interface StoredInbox {
   readonly messages: readonly InboxMessage[]
 }
 
-type Assembled = Pick<InboxMessage, 'data' | 'storedAtMs'>
+type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
 
-interface OwedAck {
+interface PendingAck {
   /** Infinite while a request is in flight. */
   mailAtMs: number
   attempts: number
@@ -185,7 +188,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #withdrawn = new WeakSet<InboxMessage>()
   #graceEndsAtMs = Infinity
   #withdrawAtMs = Infinity
-  readonly #owed = new Map<InboxStream, OwedAck>()
+  readonly #pendingAcks = new Map<InboxStream, PendingAck>()
   readonly #changed = new Set<InboxStream>()
   /** The streams whose next acknowledgement answers an envelope, for which the sender has paid. */
   readonly #answersEnvelope = new WeakSet<InboxStream>()
@@ -201,7 +204,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     for (const stream of stored.streams.toSorted((one, other) => one.usedAtMs - other.usedAtMs)) {
       this.#streams.set(streamKey(stream.from, stream.id), stream)
       if (stream.isAckOwed) {
-        this.#owed.set(stream, { mailAtMs: 0, attempts: 0 })
+        this.#pendingAcks.set(stream, { mailAtMs: 0, attempts: 0 })
       }
     }
 
@@ -220,26 +223,29 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = [...this.#owed.values()].reduce(
-      (min, owed) => Math.min(min, owed.mailAtMs),
-      Math.min(this.#reviewHeldAtMs, this.#withdrawAtMs),
-    )
+    let atMs = Math.min(this.#reviewHeldAtMs, this.#withdrawAtMs)
+    for (const { mailAtMs } of this.#pendingAcks.values()) {
+      atMs = Math.min(atMs, mailAtMs)
+    }
 
     return atMs === Infinity ? undefined : atMs
   }
 
   owesAckTo(peer: PeerId): boolean {
-    return [...this.#owed.keys()].some(({ from }) => from === peer)
+    return [...this.#pendingAcks.keys()].some(({ from }) => from === peer)
   }
 
   receive(input: InboxInput, nowMs: number): readonly InboxEffect[] {
     this.#effects = []
     this.#apply(input, nowMs)
+
     this.#reviewHeld(nowMs)
     this.#limitHeld()
+
     this.#deliver()
     this.#withdrawUnheard(nowMs)
-    this.#acknowledge(nowMs, input.kind === 'flush')
+
+    this.#acknowledge(nowMs, { isUrgent: input.kind === 'flush' })
     this.#forgetIdleStreams(this.#dateMs(nowMs))
 
     return this.#effects
@@ -273,7 +279,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'linked':
-        for (const stream of this.#owed.keys()) {
+        for (const stream of this.#pendingAcks.keys()) {
           if (stream.from === input.from) {
             this.#emitAck('linkAck', stream)
           }
@@ -300,7 +306,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, lastNumber(stream.runs) + 1))
 
     if (arrival.isBlocked) {
-      stream.runs = isNew ? withFate(stream.runs, number, 'skipped') : stream.runs
+      if (isNew) {
+        stream.runs = withFate(stream.runs, number, 'skipped')
+      }
+
       this.#saveStream(stream)
       this.#effects.push({ kind: 'dropped', reason: 'stranger' })
       return
@@ -349,7 +358,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #assemble(held: HeldPart): Assembled | undefined {
+  #assemble(held: HeldPart): AssembledMessage | undefined {
     const pieces = Array.from({ length: held.part.count }, (_, index) =>
       this.#held.get(partKey(held, index)),
     )
@@ -364,7 +373,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #accept(stream: InboxStream, { from, via, part }: HeldPart, assembled: Assembled): void {
+  #accept(stream: InboxStream, { from, via, part }: HeldPart, assembled: AssembledMessage): void {
     const { id, number, priority } = part.heading
     stream.runs = withFate(stream.runs, number, 'delivered')
     this.#noteChange(stream, via)
@@ -376,7 +385,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #limitHeld(): void {
     while (heldShare([...this.#held.values()]) > 1) {
-      const held = groupBySender(this.#held.values(), heldShare)[0]?.[0] as HeldPart
+      const held = oldestOfHeaviestSender(this.#held.values(), heldShare)
       this.#release(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
@@ -430,10 +439,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return
     }
 
-    const kept = new Set([...this.#unheard].filter((message) => !this.#withdrawn.has(message)))
-    while (inboxShare([...kept]) > UNHEARD_SHARE_MAX) {
-      const message = groupBySender(kept, inboxShare)[0]?.[0] as InboxMessage
-      kept.delete(message)
+    const remaining = new Set([...this.#unheard].filter((message) => !this.#withdrawn.has(message)))
+    while (inboxShare([...remaining]) > UNHEARD_SHARE_MAX) {
+      const message = oldestOfHeaviestSender(remaining, inboxShare)
+      remaining.delete(message)
       this.#withdrawn.add(message)
       this.#effects.push({ kind: 'withdraw', message })
     }
@@ -448,65 +457,66 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #acknowledge(nowMs: number, isUrgent: boolean): void {
+  #acknowledge(nowMs: number, { isUrgent }: { readonly isUrgent: boolean }): void {
     for (const stream of this.#changed) {
       stream.revision += 1
       stream.isAckOwed = true
       this.#saveStream(stream)
       this.#emitAck('linkAck', stream)
 
-      const owed = this.#owed.get(stream)
+      const pending = this.#pendingAcks.get(stream)
       const mailAtMs = nowMs + MAIL_ACK_DELAY_MS
 
-      if (owed === undefined) {
-        this.#owed.set(stream, { mailAtMs, attempts: 0 })
-      } else if (owed.attempts === 0 && owed.mailAtMs !== Infinity) {
-        owed.mailAtMs = Math.min(owed.mailAtMs, mailAtMs) // It may have been rate-limited.
+      if (pending === undefined) {
+        this.#pendingAcks.set(stream, { mailAtMs, attempts: 0 })
+      } else if (pending.attempts === 0 && pending.mailAtMs !== Infinity) {
+        pending.mailAtMs = Math.min(pending.mailAtMs, mailAtMs) // It may have been rate-limited.
       }
     }
 
     this.#changed.clear()
 
-    for (const [stream, owed] of this.#owed) {
-      if (owed.mailAtMs <= nowMs || (isUrgent && owed.mailAtMs !== Infinity)) {
-        this.#mailAck(stream, owed, nowMs)
+    for (const [stream, pending] of this.#pendingAcks) {
+      const isInFlight = pending.mailAtMs === Infinity
+      if (pending.mailAtMs <= nowMs || (isUrgent && !isInFlight)) {
+        this.#mailAck(stream, pending, nowMs)
       }
     }
   }
 
-  #mailAck(stream: InboxStream, owed: OwedAck, nowMs: number): void {
+  #mailAck(stream: InboxStream, pending: PendingAck, nowMs: number): void {
     const answersEnvelope = this.#answersEnvelope.delete(stream)
-    const isLimited = !answersEnvelope && owed.attempts === 0
+    const isLimited = !answersEnvelope && pending.attempts === 0
     const waitMs = isLimited
       ? this.#linkAckBuckets.takeOrWaitMs(stream.from, LINK_ACK_RATE, nowMs)
       : 0
     if (waitMs > 0) {
-      owed.mailAtMs = nowMs + waitMs
+      pending.mailAtMs = nowMs + waitMs
       return
     }
 
-    owed.mailAtMs = Infinity
-    owed.attempts += 1
+    pending.mailAtMs = Infinity
+    pending.attempts += 1
     this.#emitAck('mailAck', stream)
   }
 
   #ackAnswered(input: Extract<InboxInput, { stream: string }>, nowMs: number): void {
     const stream = this.#streams.get(streamKey(input.from, input.stream))
-    const owed = stream && this.#owed.get(stream)
-    if (stream === undefined || owed === undefined) {
+    const pending = stream && this.#pendingAcks.get(stream)
+    if (stream === undefined || pending === undefined) {
       return
     }
 
     if (input.kind === 'ackEnded') {
-      owed.mailAtMs = nowMs + backoffMs(owed.attempts, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
+      pending.mailAtMs = nowMs + backoffMs(pending.attempts, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
     } else if (input.revision === stream.revision) {
       stream.isAckOwed = false
-      this.#owed.delete(stream)
+      this.#pendingAcks.delete(stream)
       this.#saveStream(stream)
     } else {
       // The sender is keeping up, so the newer acknowledgement can wait for its answer too.
-      owed.attempts = 0
-      owed.mailAtMs = Math.max(owed.mailAtMs, nowMs + MAIL_ACK_DELAY_MS)
+      pending.attempts = 0
+      pending.mailAtMs = Math.max(pending.mailAtMs, nowMs + MAIL_ACK_DELAY_MS)
     }
   }
 
@@ -554,8 +564,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     if (fromPeer.length >= STREAMS_PER_PEER_MAX) {
       this.#forgetStream(fromPeer[0] as InboxStream)
     } else if (all.length >= STREAMS_MAX) {
-      const [most] = groupBySender(all, ({ length }) => length)
-      this.#forgetStream(most?.[0] as InboxStream)
+      this.#forgetStream(oldestOfHeaviestSender(all, ({ length }) => length))
     }
   }
 
@@ -572,7 +581,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #forgetStream(stream: InboxStream): void {
     const key = streamKey(stream.from, stream.id)
     this.#streams.delete(key)
-    this.#owed.delete(stream)
+    this.#pendingAcks.delete(stream)
     this.#changed.delete(stream)
     this.#effects.push({ kind: 'saveStream', key })
   }
@@ -597,13 +606,15 @@ function heldShare(parts: readonly HeldPart[]): number {
   return Math.max(parts.length / HELD_PARTS_MAX, bytes / HELD_BYTES_MAX)
 }
 
-/** The heaviest group comes first, so that whoever has filled a shared space makes room in it. */
-function groupBySender<Item extends { readonly from: PeerId }>(
+/** Chooses what to evict, so that whoever has filled a shared space makes room in it. */
+function oldestOfHeaviestSender<Item extends { readonly from: PeerId }>(
   items: Iterable<Item>,
   weigh: (group: readonly Item[]) => number,
-): Item[][] {
+): Item {
   const groups = [...Map.groupBy(items, ({ from }) => from).values()]
-  return groups.sort((one, other) => weigh(other) - weigh(one))
+  const [heaviest] = groups.sort((one, other) => weigh(other) - weigh(one))
+
+  return heaviest?.[0] as Item
 }
 
 /** Returns the date at which the last missing predecessor expires, or 0 if none is missing. */

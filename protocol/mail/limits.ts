@@ -1,7 +1,7 @@
 // Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a
 // client keeps.
 
-import { KIB, MIB } from '../core/base/units.ts'
+import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 
 /**
  * If a link has delivered nothing for this long, the messages that are waiting on it are also sent
@@ -11,7 +11,7 @@ import { KIB, MIB } from '../core/base/units.ts'
 export const MAIL_LINK_STALL_MS = 5_000
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
 export const MAIL_RETRY_BASE_MS = 1_000
-export const MAIL_RETRY_MAX_MS = 300_000
+export const MAIL_RETRY_MAX_MS = 5 * MINUTE_MS
 /**
  * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes.
  * Sending a larger one fails with `too-large`, so use a stream for such data.
@@ -60,9 +60,9 @@ export const MAIL_BATCH_ENVELOPES_MAX = 50
  * week, because people are often offline that long. Values outside this range are clamped, and the
  * response tells the sender the actual expiry.
  */
-export const MAIL_TTL_MS = 604_800_000
-export const MAIL_TTL_MIN_MS = 60_000
-export const MAIL_TTL_MAX_MS = 2_592_000_000
+export const MAIL_TTL_MS = 7 * DAY_MS
+export const MAIL_TTL_MIN_MS = MINUTE_MS
+export const MAIL_TTL_MAX_MS = 30 * DAY_MS
 
 /**
  * The number of one-time prekeys in a publication. Together they take 89 KiB, and generating them
@@ -73,27 +73,27 @@ export const MAIL_ONE_TIME_MAX = 64
  * How long a signed prekey is valid, and so how long a peer can be offline and still be written to.
  * This does not delay erasure, because the owner replaces an old prekey as soon as it is online.
  */
-export const MAIL_PREKEY_MS = 365 * 24 * 3_600_000
+export const MAIL_PREKEY_MS = 365 * DAY_MS
 /**
  * How often an online owner publishes a new signed prekey. If a prekey is stolen, rotation limits
  * how long new sessions keep using it.
  */
-export const MAIL_PREKEY_ROTATION_MS = 7 * 24 * 3_600_000
+export const MAIL_PREKEY_ROTATION_MS = 7 * DAY_MS
 /**
  * How late a message may arrive. This equals an envelope's maximum TTL. Keys for skipped messages
  * are deleted after this time.
  */
-export const MAIL_LATE_MS = 30 * 24 * 3_600_000
+export const MAIL_LATE_MS = 30 * DAY_MS
 /**
  * How long a sender keeps including its introduction while the peer has not replied. After that,
  * the sender has to fetch a new prekey bundle.
  */
-export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
+export const MAIL_REPEAT_MS = 7 * DAY_MS
 /**
  * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys
  * with a timestamp further in the future are rejected as `too-early`.
  */
-export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
+export const MAIL_CLOCK_SKEW_MS = DAY_MS
 /**
  * Maximum number of signed prekeys that an owner retains. With weekly rotation, seven can be in use
  * at once, because first messages can be resent and can arrive late. A forged envelope costs one
@@ -121,9 +121,7 @@ export const MAIL_REMEMBERED_OF_PEER_MAX = 64
  * and two more if one of them lost its state. The least recently used is deleted first.
  */
 export const MAIL_SESSIONS_MAX = 4
-/**
- * Maximum number of keys retained for one peer's late messages (45 KB).
- */
+/** Maximum number of keys retained for one peer's late messages (45 KB). */
 export const MAIL_SKIPPED_MAX = 1_000
 /**
  * How many consecutive messages may be missing, which is as many as can expire in a full mailbox.

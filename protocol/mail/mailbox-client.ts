@@ -124,8 +124,8 @@ export class MailboxClient {
     }
 
     const fresh: ReceivedEnvelope[] = []
-    for (const each of frames) {
-      const frame = tryDecodeMail(each) ?? tryDecode(each)
+    for (const encoded of frames) {
+      const frame = tryDecodeMail(encoded) ?? tryDecode(encoded)
       if (frame === undefined) {
         this.#listener.dropped('malformed')
       } else {
@@ -188,28 +188,27 @@ export class MailboxClient {
       return this.#listener.ready(frame.stored, frame.oneTimeLeft)
     }
 
-    if (frame.kind === 'prekeysLeft') {
-      return this.#listener.prekeysLeft(frame.left)
+    switch (frame.kind) {
+      case 'envelope':
+        return this.#receiveEnvelope(frame, fresh)
+      case 'prekeysLeft':
+        return this.#listener.prekeysLeft(frame.left)
+      case 'signedPrekey':
+        return this.#listener.signedPrekey?.(frame.publicKey)
+      case 'deviceReplaced':
+        return this.#listener.deviceReplaced?.(frame)
+      case 'pass':
+        return this.#socket.passRenewed(frame.pass)
+      default:
+        return this.#listener.dropped('unexpected')
     }
+  }
 
-    if (frame.kind === 'signedPrekey') {
-      return this.#listener.signedPrekey?.(frame.publicKey)
-    }
-
-    if (frame.kind === 'deviceReplaced') {
-      return this.#listener.deviceReplaced?.(frame)
-    }
-
-    if (frame.kind === 'pass') {
-      return this.#socket.passRenewed(frame.pass)
-    }
-
-    if (frame.kind !== 'envelope') {
-      return this.#listener.dropped('unexpected')
-    }
-
+  #receiveEnvelope(frame: EnvelopeFrame, fresh: ReceivedEnvelope[]): void {
     const { id, priority, storedAtMs, envelope } = frame
     const key = toBase64url(id)
+
+    // The mailbox has missed our acknowledgement, so we repeat it.
     if (this.#acked.has(key)) {
       this.#unsentAcks.add(key)
     }
@@ -251,9 +250,8 @@ export class MailboxClient {
         this.#unsentAcks.delete(key)
       }
 
-      this.#socket.send(
-        encodeMail({ kind: 'ack', ids: keys.map((key) => fromBase64url(key) as Uint8Array) }),
-      )
+      const ids = keys.map((key) => fromBase64url(key) as Uint8Array)
+      this.#socket.send(encodeMail({ kind: 'ack', ids }))
     }
   }
 }

@@ -33,8 +33,15 @@ export const PUSH_SETTINGS = {
  */
 export function isPushService(origin: string, env: object): boolean {
   const origins = fixedLimits({ PUSH_SERVICES }, env).PUSH_SERVICES
-  return origins.some((known) => {
-    const [start = '', end] = known.split('*')
-    return end === undefined ? origin === known : origin.startsWith(start) && origin.endsWith(end)
-  })
+  return origins.some((pattern) => matchesOrigin(pattern, origin))
+}
+
+/** A pattern may contain one `*`, which stands for any text. */
+function matchesOrigin(pattern: string, origin: string): boolean {
+  const [prefix = '', suffix] = pattern.split('*')
+  if (suffix === undefined) {
+    return origin === pattern
+  }
+
+  return origin.startsWith(prefix) && origin.endsWith(suffix)
 }

@@ -4,14 +4,14 @@ import { expect, it } from 'vitest'
 import {
   ATTACHMENTS_STORED_BYTES_MAX,
   charge,
-  costOf,
   DEPLOYMENT_UPLOADS,
   NO_UPLOADS,
+  uploadCost,
 } from '../../protocol/attachments/budget.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { DEPLOYMENT_BUDGET, STORED_BYTES_MAX } from '../../protocol/core/edge/budget/limits.ts'
 
-const PHOTO = costOf(3_000_000)
+const PHOTO = uploadCost(3_000_000)
 
 function newLedger(scale = 1) {
   let totals = NO_UPLOADS

@@ -17,7 +17,7 @@ import {
   ATTACHMENT_TTL_MAX_MS,
   CHUNK_BYTES,
 } from '../../protocol/attachments/limits.ts'
-import { attachmentAt, attachmentBudgetOf } from '../../protocol/attachments/service.ts'
+import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/service.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
@@ -25,7 +25,7 @@ import type { MetricsPage } from '../core/metrics/prometheus.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
-type Attachment = ReturnType<typeof attachmentAt>
+type Attachment = ReturnType<typeof getAttachment>
 
 interface Bindings extends Env {
   readonly ATTACHMENT_BUDGET_SCALE?: string | number
@@ -94,7 +94,7 @@ export const attachments: EdgeFeature = {
       ...ATTACHMENT_ROUTES.get,
       summary: 'Download a chunk of an attachment that expires',
       access: {},
-      handler: (c) => readChunk(c, expiringOf(c)),
+      handler: (c) => readChunk(c, expiringAttachment(c)),
     },
     'DELETE /v1/attachments/:attachment': {
       ...ATTACHMENT_ROUTES.delete,
@@ -119,7 +119,7 @@ export async function putChunk(
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }
 
-  const caller = { uploader: callerOf(c), userId: c.get('userId'), payer: await payerOf(c) }
+  const caller = { uploader: uploaderName(c), userId: c.get('userId'), payer: await payerOf(c) }
   const result = await attachment.put({ index, sealed, size, ttlMs, ...caller })
   switch (result.kind) {
     case 'stored':
@@ -147,23 +147,25 @@ export async function readChunk(c: EdgeContext, attachment: Attachment): Promise
   return c.body(sealed as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
 }
 
-function expiringOf(c: EdgeContext): Attachment {
-  return attachmentAt(c.env, c.get('network'), c.req.param('attachment') ?? '')
+function expiringAttachment(c: EdgeContext): Attachment {
+  return getAttachment(c.env, c.get('network'), c.req.param('attachment') ?? '')
 }
 
 /** A user's attachments are theirs on every device, and under every identity. */
-function callerOf(c: EdgeContext): string {
+function uploaderName(c: EdgeContext): string {
   const userId = c.get('userId')
   return userId === undefined ? `peer ${peerIdText(c.get('pass').subject)}` : `user ${userId}`
 }
 
 async function putExpiringChunk(c: EdgeContext): Promise<Response> {
   const ttlMs = Number(c.req.query('ttlMs') ?? ATTACHMENT_TTL_DEFAULT_MS)
-  return (await putChunk(c, expiringOf(c), ttlMs)) ?? c.body(null, 204)
+  const refusal = await putChunk(c, expiringAttachment(c), ttlMs)
+
+  return refusal ?? c.body(null, 204)
 }
 
 async function deleteExpiring(c: EdgeContext): Promise<Response> {
-  if (await expiringOf(c).delete(callerOf(c))) {
+  if (await expiringAttachment(c).delete(uploaderName(c))) {
     return c.body(null, 204)
   }
 
@@ -173,7 +175,7 @@ async function deleteExpiring(c: EdgeContext): Promise<Response> {
 async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
   const { ATTACHMENT_BUDGET_SCALE: rawScale } = c.env as Bindings
   const scale = ATTACHMENT_BUDGET_SCALE.read('ATTACHMENT_BUDGET_SCALE', rawScale)
-  const storedBytes = await attachmentBudgetOf(c.env).storedBytes()
+  const storedBytes = await getAttachmentBudget(c.env).storedBytes()
 
   page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [
     ['', storedBytes],

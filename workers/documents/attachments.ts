@@ -3,7 +3,7 @@
 // download the reference is enough, so that it also works in a message.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
-import { ACCESS_KEY_HEADER, attachmentAt } from '../../protocol/attachments/service.ts'
+import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -41,7 +41,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
   const { objectNameOf, logOf } = document
   const { put, get, delete: remove } = ATTACHMENT_ROUTES
 
-  const attachmentOf = (c: EdgeContext) => attachmentAt(c.env, objectNameOf(c), idOf(c))
+  const attachmentOf = (c: EdgeContext) => getAttachment(c.env, objectNameOf(c), idOf(c))
   const inDocument = (route: Required<Pick<Route, 'path' | 'query'>>) => ({
     access: document.access,
     path: { ...document.path, ...route.path },

@@ -28,6 +28,14 @@ import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess, Route } from '
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
+/** What an identity's first mailbox knows about its devices. */
+export interface RosterListing {
+  readonly all: readonly ListedDevice[]
+  readonly removedAtMs: number | undefined
+  /** The ids of the latest envelopes that a device could not decrypt. */
+  readonly unreadable: string[]
+}
+
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
@@ -50,11 +58,7 @@ export interface MailboxStub extends LeaseStub {
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
-  listing(): Promise<{
-    all: readonly ListedDevice[]
-    removedAtMs: number | undefined
-    unreadable: string[]
-  }>
+  listing(): Promise<RosterListing>
   noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
   roster(): Promise<DeviceRoster>
   addDevice(request: DeviceRequest, payer: Payer): Promise<Admission>
@@ -100,14 +104,12 @@ export function isFromBackend(c: EdgeContext): boolean {
 }
 
 /** Returns the mailbox that a request addresses. It may not exist yet. */
-export function mailboxOf(c: EdgeContext, slot = 0) {
+export function addressedMailbox(c: EdgeContext, slot = 0) {
   const network = c.get('network')
   const id = parsePeerId(c.req.param('id') ?? '')
-  return {
-    network,
-    id,
-    stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot)),
-  }
+  const stub = (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot))
+
+  return { network, id, stub }
 }
 
 /**
@@ -115,14 +117,19 @@ export function mailboxOf(c: EdgeContext, slot = 0) {
  * such device.
  */
 export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
-  const { stub } = mailboxOf(c)
+  const { stub } = addressedMailbox(c)
   const device = c.req.query('device')
   if (device === undefined) {
     return stub
   }
 
-  const slot = (await stub.devices()).findIndex(({ id, isRemoved }) => id === device && !isRemoved)
-  return slot < 0 ? undefined : mailboxOf(c, slot).stub
+  return mailboxInList(c, await stub.devices(), device)
+}
+
+/** Returns the mailbox object of a device, or undefined unless the device has a slot. */
+export function mailboxInList(c: EdgeContext, devices: readonly ListedDevice[], device: string) {
+  const slot = devices.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
+  return slot < 0 ? undefined : addressedMailbox(c, slot).stub
 }
 
 /**
@@ -131,13 +138,17 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
  * could read another's envelopes or replace its prekeys.
  */
 export function withDeviceCheck(route: Route): Route {
+  if (route.access !== OWNER) {
+    return route
+  }
+
   const handler: Route['handler'] = async (c) => {
     if (c.get('userId') === undefined) {
       return route.handler(c)
     }
 
     const named = c.req.query('device')
-    const [first] = named === undefined ? await mailboxOf(c).stub.devices() : []
+    const [first] = named === undefined ? await addressedMailbox(c).stub.devices() : []
 
     // The first mailbox may hold mail for the user's next device, which its former device could
     // decrypt.
@@ -152,15 +163,10 @@ export function withDeviceCheck(route: Route): Route {
     return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
 
-  const headers = { ...route.headers, ...OWNER_HEADERS }
-  return route.access === OWNER ? { ...route, headers, handler } : route
+  return { ...route, headers: { ...route.headers, ...OWNER_HEADERS }, handler }
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {
-  return refuse(
-    c,
-    404,
-    'no-such-mailbox',
-    'the owner has no such device; see GET /v1/mailboxes/:id/devices',
-  )
+  const problem = 'the owner has no such device; see GET /v1/mailboxes/:id/devices'
+  return refuse(c, 404, 'no-such-mailbox', problem)
 }

@@ -20,8 +20,10 @@ import { refuse } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, refusalOf } from '../users/index.ts'
 import type { Bindings, MailboxStub } from './admission.ts'
 
-const mailbox = (c: EdgeContext, owner: PeerId, slot = 0) =>
-  (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(c.get('network'), owner, slot))
+function mailbox(c: EdgeContext, owner: PeerId, slot = 0) {
+  const name = mailboxObjectName(c.get('network'), owner, slot)
+  return (c.env as Bindings).MAILBOXES.getByName(name)
+}
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
@@ -47,6 +49,7 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
     await mailbox(c, owner, admission.slot).deletePrekeys()
   }
 
+  // A device that has replaced another must not find that one's mail in its mailbox.
   if (admission.kind !== 'refused' && admission.roster.unclearedIds?.includes(id)) {
     const { enrolledAtMs } = admission.roster.devices[admission.slot] as ListedDevice
     await mailbox(c, owner, admission.slot).clearFor(enrolledAtMs)

@@ -15,10 +15,11 @@ import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
+  addressedMailbox,
   deviceMailbox,
   isFromBackend,
   type MailboxStub,
-  mailboxOf,
+  mailboxInList,
   mailboxQuery,
   OWNER,
   refuseUnknownDevice,
@@ -160,26 +161,18 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response 
     return deviceMailbox(c)
   }
 
-  const listing = await mailboxOf(c).stub.listing()
+  const listing = await addressedMailbox(c).stub.listing()
   if (listing.all.every(({ isRemoved }) => isRemoved)) {
     return undefined
   }
 
-  if ((await tagListing(listing)).version !== listVersion) {
-    return refuse(
-      c,
-      409,
-      'devices-changed',
-      'the device list has changed; see GET /v1/mailboxes/:id/devices',
-    )
+  const { version } = await tagListing(listing)
+  if (version !== listVersion) {
+    const problem = 'the device list has changed; see GET /v1/mailboxes/:id/devices'
+    return refuse(c, 409, 'devices-changed', problem)
   }
 
-  const slot =
-    device === undefined
-      ? 0
-      : listing.all.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
-
-  return slot < 0 ? undefined : mailboxOf(c, slot).stub
+  return device === undefined ? addressedMailbox(c).stub : mailboxInList(c, listing.all, device)
 }
 
 /** This request is idempotent: an envelope is only stored once. */
@@ -203,7 +196,8 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
 
   if (!result.ok) {
     const { reason, retryAfterMs } = result
-    return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
+    const [status, problem] = PUT_ERRORS[reason]
+    return refuse(c, status, reason, problem, { retryAfterMs })
   }
 
   const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(
@@ -214,7 +208,8 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     }),
   )
 
-  return c.json({ stored }, stored.every(({ known }) => known) ? 200 : 201)
+  const hasNew = stored.some(({ known }) => !known)
+  return c.json({ stored }, hasNew ? 201 : 200)
 }
 
 async function readEnvelopes(c: EdgeContext): Promise<Response> {
@@ -225,19 +220,11 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
     return refuseUnknownDevice(c)
   }
 
-  const page = await stub.page(
-    cursor === undefined ? undefined : bytesOf(cursor),
-    limit,
-    await payerOf(c),
-  )
-
+  const cursorBytes = cursor === undefined ? undefined : decodeOrEmpty(cursor)
+  const page = await stub.page(cursorBytes, limit, await payerOf(c))
   if (page === undefined) {
-    return refuse(
-      c,
-      400,
-      'malformed',
-      'invalid cursor; use the cursor of the previous page, or none to start over',
-    )
+    const problem = 'invalid cursor; use the cursor of the previous page, or none to start over'
+    return refuse(c, 400, 'malformed', problem)
   }
 
   const messages = page.envelopes.map(({ id, priority, storedAtMs, envelope }) => ({
@@ -257,14 +244,10 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
 }
 
 async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
-  const ids = (c.req.param('ids') ?? '').split(',').map(bytesOf)
+  const ids = (c.req.param('ids') ?? '').split(',').map(decodeOrEmpty)
   if (ids.length > MAILBOX_ACK_IDS_MAX) {
-    return refuse(
-      c,
-      413,
-      'too-large',
-      `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`,
-    )
+    const problem = `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`
+    return refuse(c, 413, 'too-large', problem)
   }
 
   const stub = await deviceMailbox(c)
@@ -273,7 +256,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   }
 
   if (c.req.query('unreadable')) {
-    await mailboxOf(c).stub.noteUnreadable(ids.map(toBase64url), await payerOf(c))
+    await addressedMailbox(c).stub.noteUnreadable(ids.map(toBase64url), await payerOf(c))
   }
 
   const deleted = await stub.deleteEnvelopes(ids)
@@ -288,6 +271,6 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
  * Decodes a cursor or an id. Invalid base64url yields an empty array, which is not a valid cursor
  * or id.
  */
-function bytesOf(text: string): Uint8Array {
+function decodeOrEmpty(text: string): Uint8Array {
   return fromBase64url(text) ?? new Uint8Array()
 }

@@ -5,21 +5,19 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { hash } from '../core/admission-context.ts'
-import type { MailboxStub } from './admission.ts'
+import type { RosterListing } from './admission.ts'
 
 const TAG_BYTES = 9
 
-export async function tagListing({
-  all,
-  removedAtMs,
-  unreadable,
-}: Awaited<ReturnType<MailboxStub['listing']>>) {
+/** Returns the list's version, and a tag for the mailbox of each active device. */
+export async function tagListing({ all, removedAtMs, unreadable }: RosterListing) {
   // A device that was replaced and has come back has the same id, but an empty mailbox.
-  const mailboxTags = await Promise.all(
-    activeDevices(all).map((id) =>
-      shortHash([id, all.find((each) => each.id === id)?.enrolledAtMs]),
-    ),
-  )
+  const tagMailbox = (id: string) => {
+    const enrolledAtMs = all.find((device) => device.id === id)?.enrolledAtMs
+    return shortHash([id, enrolledAtMs])
+  }
+
+  const mailboxTags = await Promise.all(activeDevices(all).map(tagMailbox))
 
   const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])
   return { mailboxTags, version }

@@ -40,9 +40,9 @@ import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 import {
+  addressedMailbox,
   deviceMailbox,
   isFromBackend,
-  mailboxOf,
   mailboxQuery,
   OWNER,
   refuseUnknownDevice,
@@ -55,23 +55,20 @@ import { tagListing } from './list-version.ts'
  * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
  * were none.
  */
-async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
+async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
   const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
-  const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
-    .split('.')
-    .map((part) => fromBase64url(part))
+
+  const parts = (c.req.query('proofOfWork') ?? '').split('.')
+  const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
   if (challenge === undefined || proofOfWork === undefined) {
     return { source, challenge: undefined }
   }
 
-  const proven = await verifyProofOfWork(
-    keys,
-    { kind: 'proofOfWork', challenge, proofOfWork },
-    PREKEY_PROOF_CONTENT,
-    Date.now(),
-  )
+  const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
+  const result = await verifyProofOfWork(keys, proof, PREKEY_PROOF_CONTENT, Date.now())
+  const isValid = typeof result !== 'string'
 
-  return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }
+  return { source, challenge: isValid ? toBase64url(challenge) : undefined }
 }
 
 const DrawnPrekeys = s.object(
@@ -171,8 +168,7 @@ export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id/prekeys': {
     summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
-    // Sending a message starts with this request, so the request gets a higher priority than other
-    // reads.
+    // Sending a message starts with this request, so it has a higher priority than other reads.
     priority: 'normal',
     path,
     query: {
@@ -244,7 +240,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 const MAIL_ONLY_MS = MINUTE_MS
 
 async function listDevices(c: EdgeContext): Promise<Response> {
-  const listing = await mailboxOf(c).stub.listing()
+  const listing = await addressedMailbox(c).stub.listing()
   const { all, removedAtMs, unreadable } = listing
   const body: s.TypeOf<typeof DeviceList> = {
     devices: activeDevices(all),
@@ -253,11 +249,15 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     unreadable,
   }
 
-  const hasRemovals = removedAtMs !== undefined
-  const isRecent = Date.now() - (removedAtMs ?? 0) < MAIL_ONLY_MS
-  const isMailOnly = isRecent && c.get('access') !== undefined
+  const isRemovalRecent = Date.now() - (removedAtMs ?? 0) < MAIL_ONLY_MS
+  const isMailOnly = isRemovalRecent && c.get('access') !== undefined
 
-  return c.json({ ...body, ...(hasRemovals && { hasRemovals }), ...(isMailOnly && { isMailOnly }) })
+  // JSON leaves out the flags that are undefined.
+  return c.json({
+    ...body,
+    hasRemovals: removedAtMs === undefined ? undefined : true,
+    isMailOnly: isMailOnly ? true : undefined,
+  })
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
@@ -277,15 +277,11 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
-  const wrong = await verifyPublication(
-    await admissionContext(c.env),
-    body,
-    mailboxOf(c).id,
-    Date.now(),
-  )
+  const context = await admissionContext(c.env)
 
-  if (wrong !== undefined) {
-    return refuse(c, ...PUBLICATION_ERRORS[wrong])
+  const problem = await verifyPublication(context, body, addressedMailbox(c).id, Date.now())
+  if (problem !== undefined) {
+    return refuse(c, ...PUBLICATION_ERRORS[problem])
   }
 
   const stub = await deviceMailbox(c)
@@ -297,7 +293,7 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
 }
 
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
-  const { network, id } = mailboxOf(c)
+  const { network, id } = addressedMailbox(c)
   const stub = await deviceMailbox(c)
   if (stub === undefined) {
     return refuseUnknownDevice(c)
@@ -306,26 +302,28 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
-  const draw = async () => stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, audience }))
-  const drawn = isChallengeOnly
-    ? (await stub.opened()) && {}
-    : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
-  if (!drawn) {
-    return refuse(
-      c,
-      404,
-      'no-such-mailbox',
-      'this mailbox does not exist; its owner must open it first',
-    )
+
+  let drawn: PrekeyDrawResult | undefined
+  if (isChallengeOnly) {
+    drawn = (await stub.opened()) ? {} : undefined
+  } else {
+    const keys = { hash, ring, mailbox: id, audience }
+    const draw = async () => stub.draw(await readPrekeyDraw(c, keys))
+    drawn = await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
   }
 
-  const { head, oneTime, proofOfWorkNeeded = false }: PrekeyDrawResult = drawn
+  if (drawn === undefined) {
+    const problem = 'this mailbox does not exist; its owner must open it first'
+    return refuse(c, 404, 'no-such-mailbox', problem)
+  }
 
   const nowMs = Date.now()
   const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
   const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
   const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
+
+  const { head, oneTime, proofOfWorkNeeded = false } = drawn
   const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
   const body: s.TypeOf<typeof DrawnPrekeys> = {
     bundle,
@@ -344,10 +342,8 @@ async function setAccess(c: EdgeContext): Promise<Response> {
     return device
   }
 
-  await device.stub.setAccess(
-    { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers },
-    await payerOf(c),
-  )
+  const rules = { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }
+  await device.stub.setAccess(rules, await payerOf(c))
 
   return c.body(null, 204)
 }

@@ -13,7 +13,7 @@ import { deviceMailbox, mailboxQuery, OWNER, refuseUnknownDevice } from './admis
 
 const ENDPOINT_LENGTH_MAX = 2_048
 
-const ofOwner = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
+const OWNER_ROUTE = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
 
 export const pushRoutes: Routes = {
   'GET /v1/push': {
@@ -26,7 +26,7 @@ export const pushRoutes: Routes = {
     handler: publicKey,
   },
   'PUT /v1/mailboxes/:id/push': {
-    ...ofOwner,
+    ...OWNER_ROUTE,
     summary: 'Subscribe to an empty push when mail arrives while the owner is offline',
     body: s.json(
       "The `endpoint` of the browser's `PushSubscription`",
@@ -40,7 +40,7 @@ export const pushRoutes: Routes = {
     handler: subscribe,
   },
   'DELETE /v1/mailboxes/:id/push': {
-    ...ofOwner,
+    ...OWNER_ROUTE,
     summary: 'Unsubscribe from pushes',
     responses: { 204: { description: 'The device has no subscription' } },
     errors: { 404: ['no-such-mailbox'] },
@@ -48,20 +48,19 @@ export const pushRoutes: Routes = {
   },
 }
 
-const settingsOf = (c: EdgeContext) =>
-  readSettings(PUSH_SETTINGS, c.env as RawValuesOf<typeof PUSH_SETTINGS>)
-const refuseOff = (c: EdgeContext) =>
-  refuse(
-    c,
-    501,
-    'push-off',
-    'push is disabled on this edge; set the secret PUSH_SECRET to enable it',
-  )
+function readSecret(c: EdgeContext) {
+  return readSettings(PUSH_SETTINGS, c.env as RawValuesOf<typeof PUSH_SETTINGS>).PUSH_SECRET
+}
+
+function refuseDisabled(c: EdgeContext): Response {
+  const problem = 'push is disabled on this edge; set the secret PUSH_SECRET to enable it'
+  return refuse(c, 501, 'push-off', problem)
+}
 
 async function publicKey(c: EdgeContext): Promise<Response> {
-  const { PUSH_SECRET: secret } = settingsOf(c)
+  const secret = readSecret(c)
   if (secret === undefined) {
-    return refuseOff(c)
+    return refuseDisabled(c)
   }
 
   const { publicKey: key } = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
@@ -69,28 +68,20 @@ async function publicKey(c: EdgeContext): Promise<Response> {
 }
 
 async function subscribe(c: EdgeContext): Promise<Response> {
-  const { PUSH_SECRET: secret } = settingsOf(c)
-  if (secret === undefined) {
-    return refuseOff(c)
+  if (readSecret(c) === undefined) {
+    return refuseDisabled(c)
   }
 
-  const url = URL.parse((c.get('body') as { endpoint: string }).endpoint)
-  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '') {
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`,
-    )
+  const { endpoint } = c.get('body') as { endpoint: string }
+  const url = URL.parse(endpoint)
+  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username || url.password) {
+    const problem = `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`
+    return refuse(c, 400, 'malformed', problem)
   }
 
   if (!isPushService(url.origin, c.env)) {
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `${url.origin} is not a known push service; use Chrome, Firefox, Safari or Edge`,
-    )
+    const problem = `${url.origin} is not a known push service; use Chrome, Firefox, Safari or Edge`
+    return refuse(c, 400, 'malformed', problem)
   }
 
   return store(c, { endpoint: url.href, contact: new URL(c.req.url).origin })

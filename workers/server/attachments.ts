@@ -1,7 +1,7 @@
 // The routes with which the application's server lists and deletes attachments.
 
 import { ATTACHMENT_ID_BYTES } from '../../protocol/attachments/limits.ts'
-import { attachmentAt, attachmentBudgetOf } from '../../protocol/attachments/service.ts'
+import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/service.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
@@ -34,7 +34,7 @@ export const attachmentRoutes: Routes = {
     responses: { 200: s.json('One page, which may be empty even if more follow', Page) },
     async handler(c) {
       const search = c.get('body') as s.TypeOf<typeof Search>
-      return c.json(await attachmentBudgetOf(c.env).list(c.get('network'), search))
+      return c.json(await getAttachmentBudget(c.env).list(c.get('network'), search))
     },
   },
   'POST /v1/server/attachments/delete': {
@@ -50,7 +50,7 @@ export const attachmentRoutes: Routes = {
 async function erase(c: EdgeContext): Promise<Response> {
   const { id, document, room } = c.get('body') as s.TypeOf<typeof Address>
   if (document === undefined) {
-    await attachmentAt(c.env, c.get('network'), id).delete()
+    await getAttachment(c.env, c.get('network'), id).delete()
   } else {
     await eraseDocumentAttachment(c, { id, document, room })
   }

@@ -48,7 +48,7 @@ export class ChunkCipher {
 
   async seal(index: number, { bytes, nextHash }: OpenedChunk): Promise<SealedChunk> {
     const plaintext = concat([nextHash, bytes])
-    const sealed = await this.#key.seal(nonceOf(index), this.#associatedData, plaintext)
+    const sealed = await this.#key.seal(chunkNonce(index), this.#associatedData, plaintext)
     return { sealed, hash: await this.#hash.sha256(sealed) }
   }
 
@@ -61,7 +61,7 @@ export class ChunkCipher {
       return undefined
     }
 
-    const plaintext = await this.#key.open(nonceOf(index), this.#associatedData, sealed)
+    const plaintext = await this.#key.open(chunkNonce(index), this.#associatedData, sealed)
     if (plaintext === undefined) {
       return undefined
     }
@@ -72,7 +72,7 @@ export class ChunkCipher {
   }
 }
 
-function nonceOf(index: number): Uint8Array {
+function chunkNonce(index: number): Uint8Array {
   const counter = encode(u32, index)
   return concat([new Uint8Array(SIZES.nonce - counter.length), counter])
 }

@@ -6,11 +6,11 @@
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import {
+  deriveSaltedKey,
   openBody,
   readOutside,
   SALT_BYTES,
-  SLOT_AT,
-  salted,
+  SLOT_OFFSET,
   sealBody,
   sizeFor,
   TAG_BYTES,
@@ -26,7 +26,7 @@ export async function sealAcknowledgement(
 ): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
   const tag = await expand(suite.hash, key, ACK_TAG, [salt], TAG_BYTES)
-  const bodyKey = await salted(suite, key, ACK_BODY, salt)
+  const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, salt)
 
   return sealBody(bodyKey, writeOutside({ salt, tag }), content, sizeFor('later', content.length))
 }
@@ -47,7 +47,7 @@ export async function openAcknowledgement(
     return undefined
   }
 
-  const bodyKey = await salted(suite, key, ACK_BODY, outside.salt)
-  const content = await openBody(bodyKey, envelope, SLOT_AT)
+  const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, outside.salt)
+  const content = await openBody(bodyKey, envelope, SLOT_OFFSET)
   return typeof content === 'string' ? undefined : content
 }

@@ -15,18 +15,18 @@ import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
 import {
   ADDRESS,
-  ADDRESS_AT,
-  bodyAt,
+  ADDRESS_OFFSET,
+  bodyOffset,
+  deriveSaltedKey,
   HEADER,
   hasSlot,
-  headerAt,
+  headerOffset,
   INITIAL_MESSAGE,
-  INTRODUCTION_AT,
+  INTRODUCTION_OFFSET,
   type Outside,
   openBody,
   readOutside,
-  SLOT_AT,
-  salted,
+  SLOT_OFFSET,
 } from './envelope.ts'
 import { acceptSession, addressBox, introductionBox, introductionPsk } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
@@ -35,14 +35,14 @@ import {
   canRemember,
   canRememberSender,
   consumePrekey,
+  deriveKeyPair,
   findOneTime,
   forgetOldPrekeys,
   isRemembered,
-  keyPairOf,
   type Prekeys,
   type SignedPrekey,
 } from './prekeys.ts'
-import { closeChain, receivingKey, tagOf, turnSecrets } from './ratchet.ts'
+import { closeChain, computeTag, receivingKey, turnSecrets } from './ratchet.ts'
 import type { HeaderKeys, ReceivingChain, Session, SessionRecord } from './session.ts'
 import { newSessionRecord, withSession } from './session-record.ts'
 
@@ -75,6 +75,13 @@ export interface Opened {
 
 type OpenResult = Opened | Dropped<MailDrop>
 
+/** The envelope that is being decrypted. */
+interface IncomingEnvelope {
+  readonly envelope: Uint8Array
+  readonly salt: Uint8Array
+  readonly nowMs: number
+}
+
 /**
  * Returns the content, or the reason why the envelope was dropped. Never throws on invalid input.
  */
@@ -91,7 +98,7 @@ export async function openEnvelope(
 
   const candidate = await findTurn(suite, me.sessionRecords, outside)
   if (candidate !== undefined) {
-    return openLater(suite, me, candidate, outside, envelope, nowMs)
+    return openLater(suite, me, candidate, { envelope, salt: outside.salt, nowMs })
   }
 
   if (!hasSlot(envelope.length)) {
@@ -104,9 +111,8 @@ export async function openEnvelope(
     return dropped('not-for-us')
   }
 
-  return openFirst(suite, me, prekeys, found, outside, envelope, nowMs).finally(() =>
-    found.shared.fill(0),
-  )
+  const incoming = { envelope, salt: outside.salt, nowMs }
+  return openFirst(suite, me, prekeys, found, incoming).finally(() => found.shared.fill(0))
 }
 
 // ---- later messages -----------------------------------------------------------------------------
@@ -130,22 +136,25 @@ async function findTurn(
   sessionRecords: readonly SessionRecord[],
   { salt, tag }: Outside,
 ): Promise<Candidate | undefined> {
-  const candidates = sessionRecords.flatMap(candidatesOf)
-  for (let at = 0; at < candidates.length; at += TAG_BATCH_SIZE) {
-    const tried = candidates.slice(at, at + TAG_BATCH_SIZE)
+  const candidates = sessionRecords.flatMap(listCandidates)
+
+  for (let start = 0; start < candidates.length; start += TAG_BATCH_SIZE) {
+    const batch = candidates.slice(start, start + TAG_BATCH_SIZE)
     const tags = await Promise.all(
-      tried.map(({ headerKeys }) => tagOf(hash, headerKeys.tags, salt)),
+      batch.map(({ headerKeys }) => computeTag(hash, headerKeys.tags, salt)),
     )
-    const found = tags.findIndex((one) => equalMacs(one, tag))
-    if (found >= 0) {
-      return tried[found]
+
+    const index = tags.findIndex((expected) => equalMacs(expected, tag))
+    if (index >= 0) {
+      return batch[index]
     }
   }
 
   return undefined
 }
 
-function candidatesOf(sessionRecord: SessionRecord): readonly Candidate[] {
+/** Returns the turns that an envelope can belong to: the peer's next one, and its earlier ones. */
+function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
   return sessionRecord.sessions.flatMap((session) => {
     const { phase, receiving } = session
     const answer = phase.kind === 'sending' ? [{ headerKeys: phase.answer, chain: undefined }] : []
@@ -163,13 +172,19 @@ async function openLater(
   suite: Suite,
   me: Recipient,
   candidate: Candidate,
-  { salt }: Outside,
-  envelope: Uint8Array,
-  nowMs: number,
+  incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
-  const [at, end] = [headerAt(envelope.length), bodyAt('later', envelope.length)]
-  const { key, nonce } = await salted(suite, candidate.headerKeys.headers, SEAL_HEADER, salt)
-  const bytes = await key.open(nonce, envelope.slice(0, at), envelope.slice(at, end))
+  const { envelope, salt, nowMs } = incoming
+  const start = headerOffset(envelope.length)
+  const end = bodyOffset('later', envelope.length)
+
+  const { key, nonce } = await deriveSaltedKey(
+    suite,
+    candidate.headerKeys.headers,
+    SEAL_HEADER,
+    salt,
+  )
+  const bytes = await key.open(nonce, envelope.slice(0, start), envelope.slice(start, end))
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) {
     return dropped('unopened')
@@ -184,14 +199,7 @@ async function openLater(
   }
 
   const turn = candidate.chain?.turn ?? session.turn
-  return openWithChain(
-    suite,
-    me,
-    { ...candidate, session, turn, number: header.number },
-    salt,
-    envelope,
-    nowMs,
-  )
+  return openWithChain(suite, me, { ...candidate, session, turn, number: header.number }, incoming)
 }
 
 /**
@@ -211,10 +219,13 @@ async function nextTurn(
 
   const pair = await suite.kem.keyPair(phase.seed)
   const sharedSecret = await pair.decapsulate(header.ciphertext)
-  if (
-    sharedSecret === undefined ||
-    (await suite.kem.encapsulate(header.ratchetKey)) === undefined
-  ) {
+  if (sharedSecret === undefined) {
+    return 'not-a-key'
+  }
+
+  // Our reply will encapsulate to the peer's new key, so an invalid one must be rejected now.
+  const trial = await suite.kem.encapsulate(header.ratchetKey)
+  if (trial === undefined) {
     return 'not-a-key'
   }
 
@@ -227,20 +238,19 @@ async function nextTurn(
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
+  const claimedCreatedAtMs = Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS))
 
   return {
     ...session,
     turn,
     root,
-    peerCreatedAtMs:
-      session.peerCreatedAtMs ||
-      Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
+    peerCreatedAtMs: session.peerCreatedAtMs || claimedCreatedAtMs,
     phase: { kind: 'receiving', peerKey: header.ratchetKey.slice(), before: phase.next },
     receiving: previous === undefined ? [begun] : [begun, previous, ...older],
   }
 }
 
-interface Message {
+interface MessagePosition {
   readonly sessionRecord: SessionRecord
   readonly session: Session
   readonly turn: number
@@ -254,30 +264,27 @@ interface Message {
 async function openWithChain(
   suite: Suite,
   me: Recipient,
-  { sessionRecord, session, turn, number }: Message,
-  salt: Uint8Array,
-  envelope: Uint8Array,
-  nowMs: number,
+  { sessionRecord, session, turn, number }: MessagePosition,
+  { envelope, salt, nowMs }: IncomingEnvelope,
 ): Promise<OpenResult> {
-  const chain = session.receiving.find((one) => one.turn === turn)
-  const received =
-    chain === undefined ? 'replayed' : await receivingKey(suite.hash, chain, number, nowMs)
+  const chain = session.receiving.find((candidate) => candidate.turn === turn)
+  if (chain === undefined) {
+    return dropped('replayed')
+  }
+
+  const received = await receivingKey(suite.hash, chain, number, nowMs)
   if (typeof received === 'string') {
     return dropped(received)
   }
 
-  const at = bodyAt(turn === 0 ? 'first' : 'later', envelope.length)
-  const content = await openBody(
-    await salted(suite, received.messageKey, SEAL_BODY, salt),
-    envelope,
-    at,
-  )
-
+  const bodyStart = bodyOffset(turn === 0 ? 'first' : 'later', envelope.length)
+  const bodyKey = await deriveSaltedKey(suite, received.messageKey, SEAL_BODY, salt)
+  const content = await openBody(bodyKey, envelope, bodyStart)
   if (typeof content === 'string') {
     return dropped(content)
   }
 
-  const receiving = session.receiving.map((one) => (one === chain ? received.chain : one))
+  const receiving = session.receiving.map((other) => (other === chain ? received.chain : other))
   return {
     kind: 'opened',
     from: sessionRecord.peer,
@@ -295,22 +302,16 @@ async function openFirst(
   me: Recipient,
   prekeys: Prekeys,
   found: PrekeyMatch,
-  { salt }: Outside,
-  envelope: Uint8Array,
-  nowMs: number,
+  incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
+  const { envelope, nowMs } = incoming
   const { session: id, number } = found.address
+
+  // A sender repeats its introduction until we reply, so the session may already exist.
   for (const sessionRecord of me.sessionRecords) {
-    const session = sessionRecord.sessions.find((one) => equalBytes(one.id, id))
+    const session = sessionRecord.sessions.find((known) => equalBytes(known.id, id))
     if (session !== undefined) {
-      return openWithChain(
-        suite,
-        me,
-        { sessionRecord, session, turn: 0, number },
-        salt,
-        envelope,
-        nowMs,
-      )
+      return openWithChain(suite, me, { sessionRecord, session, turn: 0, number }, incoming)
     }
   }
 
@@ -332,18 +333,16 @@ async function openFirst(
   // Each of the sender's devices has a different mailbox id, so we keep a separate session record
   // for each.
   const known = me.sessionRecords.find(
-    (one) => equalBytes(one.peer, from) && equalBytes(one.mailbox ?? mailbox, mailbox),
+    (record) => equalBytes(record.peer, from) && equalBytes(record.mailbox ?? mailbox, mailbox),
   )
   const sessionRecord = { ...(known ?? newSessionRecord(from, nowMs)), mailbox }
+
   const opened = await openWithChain(
     suite,
     me,
     { sessionRecord, session, turn: 0, number },
-    salt,
-    envelope,
-    nowMs,
+    incoming,
   )
-
   if (opened.kind === 'drop') {
     return opened
   }
@@ -375,15 +374,15 @@ async function findPrekey(
   envelope: Uint8Array,
 ): Promise<PrekeyMatch | undefined> {
   for (const signed of all) {
-    const pair = await keyPairOf(suite, signed)
-    const shared = await pair.decapsulate(envelope.slice(SLOT_AT, ADDRESS_AT))
+    const pair = await deriveKeyPair(suite, signed)
+    const shared = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
     if (shared === undefined) {
       continue
     }
 
     const { key, nonce } = await addressBox(suite, shared, id)
-    const sealed = envelope.slice(ADDRESS_AT, INTRODUCTION_AT)
-    const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_AT), sealed)
+    const sealed = envelope.slice(ADDRESS_OFFSET, INTRODUCTION_OFFSET)
+    const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_OFFSET), sealed)
     const address = bytes && t.tryDecode(ADDRESS, bytes)
     if (address !== undefined) {
       return { signed, signedKey: pair.publicKey, shared, address }
@@ -407,17 +406,19 @@ async function openIntroduction(
     return pair
   }
 
-  const secret = await (pair ?? (await keyPairOf(suite, signed))).decapsulate(ciphertext)
+  const recipientPair = pair ?? (await deriveKeyPair(suite, signed))
+  const secret = await recipientPair.decapsulate(ciphertext)
   if (secret === undefined) {
     return 'not-a-key'
   }
 
   const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
   const { key, nonce } = await introductionBox(suite, shared, id, psk)
-  const end = bodyAt('first', envelope.length)
-  const sealed = envelope.slice(INTRODUCTION_AT, end)
-  const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_AT), sealed)
+  const end = bodyOffset('first', envelope.length)
+  const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
+  const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_OFFSET), sealed)
   const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
+
   const to = {
     recipient: id,
     signedPrekey: signedKey,
@@ -430,13 +431,13 @@ async function openIntroduction(
     initialMessage &&
     (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
 
-  for (const used of [secret, psk.key]) {
-    used.fill(0)
-  }
+  secret.fill(0)
+  psk.key.fill(0)
 
   return accepted ?? 'unopened'
 }
 
+/** Resolves to undefined if the message uses no one-time prekey, or to the reason for a drop. */
 async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
   if (isZero(oneTimeId)) {
     return canRemember(prekeys) ? undefined : 'too-much-held'

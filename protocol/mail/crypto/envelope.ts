@@ -1,6 +1,6 @@
 // The format of envelopes. They come in four sizes and look like random bytes. Where a first
 // message has a KEM ciphertext, a later message of the same size has a decoy, so an observer cannot
-// tell them apart.
+// tell them apart. Both are at the same offset, which we call the *slot*. README.md shows the bytes.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -19,20 +19,23 @@ import {
 export const VERSION = 1
 export const SALT_BYTES = 16
 export const TAG_BYTES = 16
-export const SLOT_AT = 1 + SALT_BYTES + TAG_BYTES
-export const HEADER_BYTES = SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 4 + 4
-const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + 4
+/** The size of a message number, or of a time in hours. */
+const U32_BYTES = 4
+export const SLOT_OFFSET = 1 + SALT_BYTES + TAG_BYTES
+export const HEADER_BYTES =
+  SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 2 * U32_BYTES
+const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + U32_BYTES
 export const INTRODUCTION_BYTES =
   SIZES.signaturePublicKey +
   SIZES.signature +
-  4 +
+  U32_BYTES +
   CREATED_AT_BYTES +
   MAILBOX_BYTES +
   SIZES.kemPublicKey
 
-export const ADDRESS_AT = SLOT_AT + SIZES.kemCiphertext
-export const INTRODUCTION_AT = ADDRESS_AT + ADDRESS_BYTES + SIZES.tag
-const FIRST_BODY_AT = INTRODUCTION_AT + INTRODUCTION_BYTES + SIZES.tag
+export const ADDRESS_OFFSET = SLOT_OFFSET + SIZES.kemCiphertext
+export const INTRODUCTION_OFFSET = ADDRESS_OFFSET + ADDRESS_BYTES + SIZES.tag
+const FIRST_BODY_OFFSET = INTRODUCTION_OFFSET + INTRODUCTION_BYTES + SIZES.tag
 const LENGTH_BYTES = 4
 
 /** Until the peer has replied, every message is of kind `first` and includes an introduction. */
@@ -45,12 +48,12 @@ export function hasSlot(size: number): boolean {
   return size > SMALLEST
 }
 
-export function headerAt(size: number): number {
-  return hasSlot(size) ? SLOT_AT + SIZES.kemCiphertext : SLOT_AT
+export function headerOffset(size: number): number {
+  return hasSlot(size) ? SLOT_OFFSET + SIZES.kemCiphertext : SLOT_OFFSET
 }
 
-export function bodyAt(kind: MessageKind, size: number): number {
-  return kind === 'first' ? FIRST_BODY_AT : headerAt(size) + HEADER_BYTES + SIZES.tag
+export function bodyOffset(kind: MessageKind, size: number): number {
+  return kind === 'first' ? FIRST_BODY_OFFSET : headerOffset(size) + HEADER_BYTES + SIZES.tag
 }
 
 /**
@@ -58,18 +61,19 @@ export function bodyAt(kind: MessageKind, size: number): number {
  * is too small for this kind of message.
  */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
-  const room = size - bodyAt(kind, size) - SIZES.tag - LENGTH_BYTES
+  const room = size - bodyOffset(kind, size) - SIZES.tag - LENGTH_BYTES
   return room < 0 ? undefined : room
 }
 
 /** Returns the smallest size that fits the content. Throws a RangeError if no size does. */
 export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
-  const size = MAIL_ENVELOPE_CLASSES.find((each) => (contentMax(kind, each) ?? -1) >= contentBytes)
+  const fits = (size: EnvelopeSize) => (contentMax(kind, size) ?? -1) >= contentBytes
+  const size = MAIL_ENVELOPE_CLASSES.find(fits)
   if (size !== undefined) {
     return size
   }
 
-  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES[MAIL_ENVELOPE_CLASSES.length - 1] ?? SMALLEST)
+  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES.at(-1) ?? SMALLEST)
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
@@ -118,7 +122,10 @@ export function readOutside(envelope: Uint8Array): Outside | undefined {
     return undefined
   }
 
-  return { salt: envelope.slice(1, 1 + SALT_BYTES), tag: envelope.slice(1 + SALT_BYTES, SLOT_AT) }
+  return {
+    salt: envelope.slice(1, 1 + SALT_BYTES),
+    tag: envelope.slice(1 + SALT_BYTES, SLOT_OFFSET),
+  }
 }
 
 export function writeOutside({ salt, tag }: Outside): Uint8Array {
@@ -134,20 +141,18 @@ export interface SealingKey {
  * Derives a key and a nonce from a secret and the envelope's random salt. The salt prevents nonce
  * reuse if a host encrypts twice from the same state.
  */
-export async function salted(
+export async function deriveSaltedKey(
   { hash, aead }: { readonly hash: Hash; readonly aead: Suite['aead'] },
   secret: Uint8Array,
   label: Uint8Array,
   salt: Uint8Array,
 ): Promise<SealingKey> {
-  const both = await expand(hash, secret, label, [salt], SIZES.aeadKey + SIZES.nonce)
-  const made = {
-    key: await aead.key(both.subarray(0, SIZES.aeadKey)),
-    nonce: both.slice(SIZES.aeadKey),
-  }
-  both.fill(0)
+  const material = await expand(hash, secret, label, [salt], SIZES.aeadKey + SIZES.nonce)
+  const key = await aead.key(material.subarray(0, SIZES.aeadKey))
+  const nonce = material.slice(SIZES.aeadKey)
+  material.fill(0)
 
-  return made
+  return { key, nonce }
 }
 
 /**
@@ -170,9 +175,9 @@ export async function sealBody(
 export async function openBody(
   { key, nonce }: SealingKey,
   envelope: Uint8Array,
-  at: number,
+  offset: number,
 ): Promise<Uint8Array | 'unopened' | 'malformed'> {
-  const padded = await key.open(nonce, envelope.slice(0, at), envelope.slice(at))
+  const padded = await key.open(nonce, envelope.slice(0, offset), envelope.slice(offset))
   if (padded === undefined) {
     return 'unopened'
   }

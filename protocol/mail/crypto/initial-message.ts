@@ -22,9 +22,9 @@ import {
   SIGN_FIRST,
   TRANSCRIPT,
 } from './labels.ts'
-import { expand, hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
+import { expand, ID_BYTES, SESSION_ID_BYTES, toHour, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
-import { firstTurn, headerKeysOf } from './ratchet.ts'
+import { deriveHeaderKeys, firstTurn } from './ratchet.ts'
 import type { Introduction, Session } from './session.ts'
 
 /** This client's identity, and the mailbox to which replies should go. */
@@ -55,7 +55,7 @@ export interface Addressed {
 
 const NO_KEY = new Uint8Array(SIZES.kemPublicKey)
 
-function transcriptOf(
+function hashTranscript(
   { hash }: Suite,
   to: Addressed,
   sender: Uint8Array,
@@ -106,7 +106,7 @@ export async function initiateSession(
   nowMs: number,
 ): Promise<Session> {
   const prekey = bundle.oneTime?.publicKey ?? bundle.signedPrekey
-  const { ciphertext, sharedSecret: secret } = await encapsulated(suite, prekey)
+  const { ciphertext, sharedSecret: secret } = await encapsulateTo(suite, prekey)
   const to: Addressed = {
     recipient: bundle.owner,
     signedPrekey: bundle.signedPrekey,
@@ -117,9 +117,10 @@ export async function initiateSession(
 
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
-  const unsigned = { hour: hourOf(nowMs), createdAtMs, mailbox, ratchetKey }
-  const transcript = await transcriptOf(suite, to, identity.id, unsigned)
+  const unsigned = { hour: toHour(nowMs), createdAtMs, mailbox, ratchetKey }
+  const transcript = await hashTranscript(suite, to, identity.id, unsigned)
   const signature = await identity.key.sign(SIGN_FIRST, transcript)
+
   const introduction: Introduction = {
     signedPrekey: to.signedPrekey,
     oneTimeId: to.oneTimeId,
@@ -135,6 +136,7 @@ export async function initiateSession(
 
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
   secret.fill(0)
+
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
     isVerified: true,
@@ -151,19 +153,19 @@ export async function initiateSession(
       ciphertext: new Uint8Array(SIZES.kemCiphertext),
       ratchetKey,
       seed,
-      answer: await headerKeysOf(suite.hash, root, 1),
+      answer: await deriveHeaderKeys(suite.hash, root, 1),
     },
     receiving: [],
   }
 }
 
-export async function encapsulated(suite: Suite, publicKey: Uint8Array) {
-  const made = await suite.kem.encapsulate(publicKey)
-  if (made === undefined) {
+export async function encapsulateTo(suite: Suite, publicKey: Uint8Array) {
+  const encapsulation = await suite.kem.encapsulate(publicKey)
+  if (encapsulation === undefined) {
     throw new TypeError('invalid prekey: readBundle should have rejected it')
   }
 
-  return made
+  return encapsulation
 }
 
 interface AcceptedSession {
@@ -188,11 +190,12 @@ export async function acceptSession(
 
   // An introduction with a timestamp in the future is accepted. The sender's clock is probably just
   // wrong, and the sender has already been told that the message was stored.
-  if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS) {
+  const oldestAcceptedMs = nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS
+  if (initialMessage.hour * HOUR_MS < oldestAcceptedMs) {
     return 'hour'
   }
 
-  const transcript = await transcriptOf(suite, to, from, initialMessage)
+  const transcript = await hashTranscript(suite, to, from, initialMessage)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) {
     return 'misaddressed'
   }

@@ -15,7 +15,7 @@ export const u32 = (value: number): Uint8Array => t.encode(t.u32, value, 4)
 export const u48 = (value: number): Uint8Array => t.encode(t.u48, value, 6)
 
 /** Returns the number of whole hours since 1970. */
-export function hourOf(timeMs: number): number {
+export function toHour(timeMs: number): number {
   return Math.floor(timeMs / HOUR_MS)
 }
 
@@ -27,7 +27,7 @@ export function copied(length: number): t.Codec<Uint8Array> {
   return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }
 
-export const listOf = <Item>(item: t.Codec<Item>) => t.list(item, { count: t.u16 })
+export const shortList = <Item>(item: t.Codec<Item>) => t.list(item, { count: t.u16 })
 
 export const isZero = (bytes: Uint8Array) => bytes.every((byte) => byte === 0)
 

@@ -13,7 +13,7 @@ const LEAF = Uint8Array.of(0)
 const NODE = Uint8Array.of(1)
 const NONE = new Uint8Array(SIZES.hash)
 
-export function leafOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Promise<Uint8Array> {
+export function hashLeaf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(LEAF, id, publicKey)
 }
 
@@ -24,28 +24,27 @@ export interface Tree {
 }
 
 /** Builds the tree over at most 64 leaves. */
-export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
-  const levels: (readonly Uint8Array[])[] = [
-    Array.from({ length: MAIL_ONE_TIME_MAX }, (_, i) => leaves[i] ?? NONE),
-  ]
+export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
+  let row = Array.from({ length: MAIL_ONE_TIME_MAX }, (_, index) => leaves[index] ?? NONE)
+  const levels = [row]
 
-  for (let depth = 0; depth < TREE_DEPTH; depth++) {
-    const below = levels[depth] ?? []
-    const pairs = Array.from({ length: below.length / 2 }, (_, i) => [
-      below[2 * i],
-      below[2 * i + 1],
-    ])
-    levels.push(
-      await Promise.all(pairs.map(([left = NONE, right = NONE]) => hash.sha256(NODE, left, right))),
-    )
+  while (row.length > 1) {
+    const parents: Promise<Uint8Array>[] = []
+    for (let left = 0; left < row.length; left += 2) {
+      parents.push(hash.sha256(NODE, row[left] ?? NONE, row[left + 1] ?? NONE))
+    }
+
+    row = await Promise.all(parents)
+    levels.push(row)
   }
 
-  const sibling = (level: number, index: number) => levels[level]?.[(index >> level) ^ 1] ?? NONE
-  return {
-    root: levels[TREE_DEPTH]?.[0] ?? NONE,
-    path: (index) =>
-      concat(Array.from({ length: TREE_DEPTH }, (_, level) => sibling(level, index))),
+  function path(index: number): Uint8Array {
+    // Siblings differ only in the lowest bit of their index.
+    const belowRoot = levels.slice(0, TREE_DEPTH)
+    return concat(belowRoot.map((nodes, level) => nodes[(index >> level) ^ 1] ?? NONE))
   }
+
+  return { root: row[0] ?? NONE, path }
 }
 
 export async function isInTree(

@@ -13,7 +13,7 @@ import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits
 import { type Dropped, dropped, type PrekeyDrop } from './drops.ts'
 import { SIGN_PREKEYS } from './labels.ts'
 import { ID_BYTES } from './layout.ts'
-import { isInTree, leafOf, PATH_BYTES, treeOf } from './merkle-tree.ts'
+import { buildTree, hashLeaf, isInTree, PATH_BYTES } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
 const COVERED_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
@@ -63,7 +63,7 @@ export function signedHead(owner: Uint8Array, covered: Uint8Array): Uint8Array {
   return concat([owner, covered])
 }
 
-export interface Split {
+export interface SplitPublication {
   readonly head: Uint8Array
   /** The edge appends one of these to the head in each bundle. */
   readonly oneTime: readonly Uint8Array[]
@@ -73,28 +73,30 @@ export interface Split {
  * Splits a publication into views of its bytes, checking only the layout. Returns undefined if it
  * is malformed.
  */
-export function splitPublication(bytes: Uint8Array): Split | undefined {
+export function splitPublication(bytes: Uint8Array): SplitPublication | undefined {
   const head = bytes.subarray(0, HEAD_BYTES)
   const oneTime = t.tryDecode(t.list(t.bytes(ONE_TIME_BYTES)), bytes.subarray(HEAD_BYTES))
   if (oneTime === undefined || oneTime.length !== readHead(head)?.count) {
     return undefined
   }
 
-  return oneTime.every(([index], position) => index === position) ? { head, oneTime } : undefined
+  // The first byte of each one-time prekey is its index.
+  const isInOrder = oneTime.every(([index], position) => index === position)
+  return isInOrder ? { head, oneTime } : undefined
 }
 
 export function joinBundle(head: Uint8Array, oneTime: Uint8Array | undefined): Uint8Array {
   return oneTime === undefined ? head : concat([head, oneTime])
 }
 
-type Checking = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
+type VerifyingSuite = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
 /**
  * Checks the owner, the validity period and the signature, cheapest first. Returns undefined if all
  * are valid.
  */
 async function checkHead(
-  { hash, signatures }: Checking,
+  { hash, signatures }: VerifyingSuite,
   head: Head,
   owner: Uint8Array,
   nowMs: number,
@@ -103,7 +105,8 @@ async function checkHead(
     return 'wrong-owner'
   }
 
-  const [madeMs, endMs] = [head.madeHour * HOUR_MS, head.endHour * HOUR_MS]
+  const madeMs = head.madeHour * HOUR_MS
+  const endMs = head.endHour * HOUR_MS
   if (madeMs > nowMs + MAIL_CLOCK_SKEW_MS) {
     return 'too-early'
   }
@@ -122,7 +125,7 @@ async function checkHead(
  * valid. This costs one signature verification and two hashes per prekey.
  */
 export async function verifyPublication(
-  suite: Checking,
+  suite: VerifyingSuite,
   bytes: Uint8Array,
   owner: Uint8Array,
   nowMs: number,
@@ -130,28 +133,30 @@ export async function verifyPublication(
   const split = splitPublication(bytes)
   const head = split && readHead(split.head)
   const oneTime = split?.oneTime.map(readOneTime) ?? []
-  if (head === undefined || !oneTime.every((one) => one !== undefined)) {
+  if (head === undefined || !oneTime.every((prekey) => prekey !== undefined)) {
     return 'malformed'
   }
 
-  if (new Set(oneTime.map(({ id }) => String(id))).size !== oneTime.length) {
+  const distinctIds = new Set(oneTime.map(({ id }) => String(id)))
+  if (distinctIds.size !== oneTime.length) {
     return 'malformed'
   }
 
-  const wrong = await checkHead(suite, head, owner, nowMs)
-  if (wrong !== undefined) {
-    return wrong
+  const problem = await checkHead(suite, head, owner, nowMs)
+  if (problem !== undefined) {
+    return problem
   }
 
   const leaves = await Promise.all(
-    oneTime.map(({ id, publicKey }) => leafOf(suite.hash, id, publicKey)),
+    oneTime.map(({ id, publicKey }) => hashLeaf(suite.hash, id, publicKey)),
   )
-  const tree = await treeOf(suite.hash, leaves)
+  const tree = await buildTree(suite.hash, leaves)
   if (!equalBytes(tree.root, head.root)) {
     return 'root'
   }
 
-  return oneTime.every(({ index, path }) => equalBytes(path, tree.path(index))) ? undefined : 'path'
+  const arePathsValid = oneTime.every(({ index, path }) => equalBytes(path, tree.path(index)))
+  return arePathsValid ? undefined : 'path'
 }
 
 /** The verified prekeys of one peer. A first message is encrypted to them. */
@@ -178,21 +183,22 @@ export async function readBundle(
     return dropped('malformed')
   }
 
-  const wrong = await checkHead(suite, head, owner, nowMs)
-  if (wrong !== undefined) {
-    return dropped(wrong)
+  const problem = await checkHead(suite, head, owner, nowMs)
+  if (problem !== undefined) {
+    return dropped(problem)
   }
 
   if (oneTime !== undefined) {
     const { index, id, publicKey, path } = oneTime
-    const leaf = await leafOf(suite.hash, id, publicKey)
+    const leaf = await hashLeaf(suite.hash, id, publicKey)
     if (index >= head.count || !(await isInTree(suite.hash, head.root, index, leaf, path))) {
       return dropped('path')
     }
   }
 
   // Reject invalid keys here, because encrypting to them would throw later.
-  for (const key of [head.publicKey, ...(oneTime === undefined ? [] : [oneTime.publicKey])]) {
+  const keys = oneTime === undefined ? [head.publicKey] : [head.publicKey, oneTime.publicKey]
+  for (const key of keys) {
     if ((await suite.kem.encapsulate(key)) === undefined) {
       return dropped('not-a-key')
     }

@@ -19,8 +19,8 @@ import {
   MAIL_SIGNED_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { copied, hourOf, ID_BYTES, isZero, listOf, SESSION_ID_BYTES } from './layout.ts'
-import { leafOf, treeOf } from './merkle-tree.ts'
+import { copied, ID_BYTES, isZero, SESSION_ID_BYTES, shortList, toHour } from './layout.ts'
+import { buildTree, hashLeaf } from './merkle-tree.ts'
 import { coveredHead, signedHead, writeOneTime } from './prekey-publication.ts'
 
 const VERSION = 1
@@ -34,13 +34,13 @@ export const PREKEYS = t.prefixed(
   VERSION,
   t.record({
     /** The newest prekey comes first, here and in `oneTime`. */
-    signed: listOf(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
-    oneTime: listOf(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
+    signed: shortList(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
+    oneTime: shortList(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
     /**
      * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the
      * session id and the first 6 bytes of the sender's id.
      */
-    remembered: listOf(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
+    remembered: shortList(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
   }),
 )
 export type Prekeys = t.Infer<typeof PREKEYS>
@@ -57,6 +57,7 @@ export interface Published {
 export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], remembered: [] }
 const SESSION_PREFIX_BYTES = 10
 const SENDER_PREFIX_BYTES = 6
+/** For how long after its last use a prekey may still be needed for a late first message. */
 const LINGER_HOURS = (MAIL_REPEAT_MS + MAIL_LATE_MS) / HOUR_MS
 
 /**
@@ -70,10 +71,11 @@ export async function makePrekeys(
   before: Prekeys = NO_PREKEYS,
   count: number = MAIL_ONE_TIME_MAX,
 ): Promise<Published> {
-  const madeHour = hourOf(nowMs)
+  const madeHour = toHour(nowMs)
   const endHour = madeHour + MAIL_PREKEY_MS / HOUR_MS
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
+
   const retained = forgetOldPrekeys(before, nowMs)
   const allSigned = [signed, ...withEarlierErasure(retained.signed, madeHour)]
   const rotated = {
@@ -98,7 +100,7 @@ export async function replenish(
 ): Promise<Published> {
   const retained = forgetOldPrekeys(before, nowMs)
   const newest = retained.signed[0]
-  if (newest === undefined || newest.endHour <= hourOf(nowMs)) {
+  if (newest === undefined || newest.endHour <= toHour(nowMs)) {
     throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
   }
 
@@ -120,23 +122,26 @@ async function publish(
     throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_MAX} one-time prekeys`)
   }
 
-  const { publicKey } = await keyPairOf(suite, signed)
+  const { publicKey } = await deriveKeyPair(suite, signed)
   const generated: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
 
   for (let index = 0; index < count; index++) {
-    const [id, seed] = [suite.random(ID_BYTES), suite.random(SIZES.kemSeed)]
+    const id = suite.random(ID_BYTES)
+    const seed = suite.random(SIZES.kemSeed)
     const pair = await suite.kem.keyPair(seed)
     generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
   }
 
+  // One signature covers all one-time prekeys, through the root of their Merkle tree.
   const leaves = await Promise.all(
-    generated.map((one) => leafOf(suite.hash, one.id, one.publicKey)),
+    generated.map((prekey) => hashLeaf(suite.hash, prekey.id, prekey.publicKey)),
   )
-  const tree = await treeOf(suite.hash, leaves)
+  const tree = await buildTree(suite.hash, leaves)
   const covered = coveredHead({ ...signed, count, publicKey, root: tree.root })
   const signature = await key.sign(SIGN_PREKEYS, signedHead(owner, covered))
-  const parts = generated.map((one, index) =>
-    writeOneTime({ ...one, index, path: tree.path(index) }),
+
+  const parts = generated.map((prekey, index) =>
+    writeOneTime({ ...prekey, index, path: tree.path(index) }),
   )
   const oneTime = [
     ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
@@ -165,7 +170,7 @@ function withEarlierErasure<Key extends { readonly eraseHour: number }>(
  * the same object if nothing has expired.
  */
 export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
-  const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > hourOf(nowMs)
+  const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > toHour(nowMs)
   const { signed, oneTime, remembered } = prekeys
   if ([...signed, ...oneTime, ...remembered].every(isLive)) {
     return prekeys
@@ -179,12 +184,14 @@ export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
 }
 
 export function findOneTime({ oneTime }: Prekeys, id: Uint8Array): OneTimePrekey | undefined {
-  return oneTime.find((one) => equalBytes(one.id, id))
+  return oneTime.find((prekey) => equalBytes(prekey.id, id))
 }
 
 export function isRemembered({ remembered }: Prekeys, session: Uint8Array): boolean {
   const prefix = session.subarray(0, SESSION_PREFIX_BYTES)
-  return remembered.some((one) => equalBytes(one.session.subarray(0, SESSION_PREFIX_BYTES), prefix))
+  return remembered.some((entry) =>
+    equalBytes(entry.session.subarray(0, SESSION_PREFIX_BYTES), prefix),
+  )
 }
 
 export function canRemember({ remembered }: Prekeys): boolean {
@@ -197,11 +204,11 @@ export function canRemember({ remembered }: Prekeys): boolean {
  */
 export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): boolean {
   const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
-  const own = remembered.filter((one) =>
-    equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix),
+  const fromSender = remembered.filter((entry) =>
+    equalBytes(entry.session.subarray(SESSION_PREFIX_BYTES), prefix),
   )
 
-  return own.length < MAIL_REMEMBERED_OF_PEER_MAX
+  return fromSender.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
 /**
@@ -234,12 +241,13 @@ export function consumePrekey(
  */
 const pairs = new WeakMap<Suite['kem'], WeakMap<Uint8Array, Promise<KemKeyPair>>>()
 
-export function keyPairOf(
+export function deriveKeyPair(
   { kem }: Suite,
   { seed }: { readonly seed: Uint8Array },
 ): Promise<KemKeyPair> {
   const known = pairs.get(kem) ?? new WeakMap<Uint8Array, Promise<KemKeyPair>>()
   pairs.set(kem, known)
+
   const pair = known.get(seed) ?? kem.keyPair(seed)
   known.set(seed, pair)
 

@@ -35,7 +35,7 @@ export const dayOf = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
  */
 export const envelopeHash = (hash: Hash, envelope: Uint8Array): Promise<Uint8Array> =>
   hash.sha256(envelope)
-export const envelopeIdOf = (digest: Uint8Array): Uint8Array => digest.slice(0, ENVELOPE_ID_BYTES)
+export const toEnvelopeId = (digest: Uint8Array): Uint8Array => digest.slice(0, ENVELOPE_ID_BYTES)
 
 export function accessMac(
   hash: Hash,
@@ -108,7 +108,8 @@ export async function senderSource(
     return undefined
   }
 
-  return new Reader(await hash.sha256(mailbox, utf8(address))).u16() || 1
+  const digest = await hash.sha256(mailbox, utf8(address))
+  return Math.max(1, new Reader(digest).u16())
 }
 
 export interface ProofContext {
@@ -153,7 +154,7 @@ export async function verifyProof(
 
     const digest = await envelopeHash(hash, envelope)
     const matches = await checkAccess(hash, rules.keys, mailbox, proof, digest, nowMs)
-    return matches ? { sender: 'contact', id: envelopeIdOf(digest) } : 'bad-access'
+    return matches ? { sender: 'contact', id: toEnvelopeId(digest) } : 'bad-access'
   }
 
   if (!rules.strangers) {
@@ -181,5 +182,5 @@ export async function verifyProofOfWork(
     return 'bad-proof-of-work'
   }
 
-  return { sender: 'stranger', id: envelopeIdOf(digest) }
+  return { sender: 'stranger', id: toEnvelopeId(digest) }
 }

@@ -37,15 +37,15 @@ export async function turnSecrets(
   carried: { readonly ciphertext: Uint8Array; readonly ratchetKey: Uint8Array },
 ) {
   const prk = await hash.extract(root, sharedSecret)
-  const about = [id, u32(turn), await hash.sha256(carried.ciphertext, carried.ratchetKey)]
+  const carriedHash = await hash.sha256(carried.ciphertext, carried.ratchetKey)
+  const context = [id, u32(turn), carriedHash]
   const secrets = {
-    root: await expand(hash, prk, TURN_ROOT, about),
-    chain: await expand(hash, prk, TURN_CHAIN, about),
+    root: await expand(hash, prk, TURN_ROOT, context),
+    chain: await expand(hash, prk, TURN_CHAIN, context),
   }
 
-  for (const used of [sharedSecret, prk]) {
-    used.fill(0)
-  }
+  sharedSecret.fill(0)
+  prk.fill(0)
 
   return secrets
 }
@@ -54,7 +54,7 @@ export async function turnSecrets(
  * Derives a turn's header keys from the previous turn's root key, so that the recipient can
  * recognise the turn before decrypting any of its messages.
  */
-export async function headerKeysOf(
+export async function deriveHeaderKeys(
   hash: Hash,
   root: Uint8Array,
   turn: number,
@@ -65,8 +65,13 @@ export async function headerKeysOf(
   }
 }
 
-export async function tagOf(hash: Hash, tags: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
-  return (await hash.hmac(tags, salt)).subarray(0, salt.length)
+export async function computeTag(
+  hash: Hash,
+  tags: Uint8Array,
+  salt: Uint8Array,
+): Promise<Uint8Array> {
+  const mac = await hash.hmac(tags, salt)
+  return mac.subarray(0, salt.length)
 }
 
 export interface SendingStep {
@@ -111,12 +116,12 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
     key: secrets.chain,
     next: 0,
     before: phase.before,
-    headerKeys: await headerKeysOf(suite.hash, root, turn),
+    headerKeys: await deriveHeaderKeys(suite.hash, root, turn),
     introduction: undefined,
     ciphertext,
     ratchetKey,
     seed,
-    answer: await headerKeysOf(suite.hash, secrets.root, turn + 1),
+    answer: await deriveHeaderKeys(suite.hash, secrets.root, turn + 1),
   }
 
   return { ...session, turn, root: secrets.root, phase: sending }
@@ -175,7 +180,8 @@ export async function closeChain(
     return 'too-far'
   }
 
-  return { ...(await advanceTo(hash, chain, length, nowMs)), key: undefined }
+  const advanced = await advanceTo(hash, chain, length, nowMs)
+  return { ...advanced, key: undefined }
 }
 
 export interface ReceivingStep {
@@ -193,9 +199,9 @@ export async function receivingKey(
   number: number,
   nowMs: number,
 ): Promise<ReceivingStep | 'replayed' | 'too-far' | 'unopened'> {
-  const late = chain.skipped.find((one) => one.number === number && one.untilMs > nowMs)
+  const late = chain.skipped.find((entry) => entry.number === number && entry.untilMs > nowMs)
   if (late !== undefined) {
-    const skipped = chain.skipped.filter((one) => one !== late)
+    const skipped = chain.skipped.filter((entry) => entry !== late)
     return { chain: { ...chain, skipped }, messageKey: late.key }
   }
 

@@ -9,13 +9,13 @@ import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
 import {
   ADDRESS,
+  deriveSaltedKey,
   type EnvelopeSize,
   HEADER,
   HEADER_BYTES,
   hasSlot,
   type MessageKind,
   SALT_BYTES,
-  salted,
   sealBody,
   sizeFor,
   TAG_BYTES,
@@ -23,7 +23,7 @@ import {
 } from './envelope.ts'
 import {
   addressBox,
-  encapsulated,
+  encapsulateTo,
   initiateSession,
   introductionBox,
   type Sender,
@@ -31,7 +31,7 @@ import {
 import { DEVICE_PROOF, SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
-import { nextSendingKey, type SendingStep, tagOf } from './ratchet.ts'
+import { computeTag, nextSendingKey, type SendingStep } from './ratchet.ts'
 import type { Introduction, Session, SessionRecord } from './session.ts'
 
 export type { Sender } from './initial-message.ts'
@@ -71,7 +71,9 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
     ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
   )
   if (received.length > 0) {
-    return received.reduce((smallest, one) => (isLess(one.id, smallest.id) ? one : smallest))
+    return received.reduce((smallest, session) =>
+      isLess(session.id, smallest.id) ? session : smallest,
+    )
   }
 
   return sessions.find(
@@ -80,8 +82,8 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
 }
 
 function isLess(one: Uint8Array, other: Uint8Array): boolean {
-  const at = one.findIndex((byte, i) => byte !== other[i])
-  return at >= 0 && (one[at] ?? 0) < (other[at] ?? 0)
+  const firstDifference = one.findIndex((byte, index) => byte !== other[index])
+  return firstDifference >= 0 && (one[firstDifference] ?? 0) < (other[firstDifference] ?? 0)
 }
 
 /**
@@ -92,8 +94,12 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
  */
 export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
   const used = sessionToSendOn(record, nowMs)
-  const other = record.sessions.find((one) => one !== used && one.receiving.length > 0)
-  return used && other && hash.sha256(DEVICE_PROOF, other.id, used.id)
+  const other = record.sessions.find((session) => session !== used && session.receiving.length > 0)
+  if (used === undefined || other === undefined) {
+    return undefined
+  }
+
+  return hash.sha256(DEVICE_PROOF, other.id, used.id)
 }
 
 /**
@@ -105,9 +111,13 @@ export async function withProof(
   record: SessionRecord,
   proof: Uint8Array | undefined,
 ) {
+  if (proof === undefined) {
+    return record
+  }
+
   const [used, ...others] = record.sessions as [Session, ...Session[]]
   for (const { id, isVerified } of others) {
-    if (proof && isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id))) {
+    if (isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id))) {
       return { ...record, sessions: [{ ...used, isVerified: true }, ...others] }
     }
   }
@@ -199,16 +209,18 @@ export async function seal(
 
   const kind = nextKind(sessionRecord, nowMs)
   const size = sizeFor(kind, content.length)
+
   const known = sessionToSendOn(sessionRecord, nowMs)
-  const session = known ?? (await begin(suite, me, sessionRecord, bundle, nowMs))
+  const session = known ?? (await beginSession(suite, me, sessionRecord, bundle, nowMs))
   const sent = await nextSendingKey(suite, session)
+
   const { introduction } = sent.sending
   const envelope =
     introduction === undefined
       ? await sealLater(suite, sessionRecord.createdAtMs, sent, content, size)
       : await sealFirst(suite, sessionRecord.peer, introduction, sent, content, size)
 
-  const sessions = sessionRecord.sessions.map((each) => withoutExpiredIntroduction(each, nowMs))
+  const sessions = sessionRecord.sessions.map((old) => withoutExpiredIntroduction(old, nowMs))
   return {
     sessionRecord: withSession({ ...sessionRecord, sessions }, sent.session, nowMs),
     envelope,
@@ -228,7 +240,7 @@ function withoutExpiredIntroduction(session: Session, nowMs: number): Session {
   return { ...session, phase: { ...phase, introduction: undefined } }
 }
 
-function begin(
+function beginSession(
   suite: Suite,
   me: Sender,
   { peer, createdAtMs }: SessionRecord,
@@ -259,18 +271,25 @@ async function sealFirst(
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
   const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
+
+  // Each step appends one encrypted part, and authenticates everything before it.
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
-  const { ciphertext: slot, sharedSecret } = await encapsulated(suite, signedPrekey)
-  const open = concat([outside, slot])
-  const address = await addressBox(suite, sharedSecret, recipient)
-  const addressed = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
-  const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
+  const { ciphertext: slot, sharedSecret } = await encapsulateTo(suite, signedPrekey)
+  const prefix = concat([outside, slot])
+
+  const addressKey = await addressBox(suite, sharedSecret, recipient)
+  const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
+  const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
+  const withAddress = concat([prefix, sealedAddress])
+
   const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
   sharedSecret.fill(0)
+  const sealedIntroduction = await box.key.seal(box.nonce, withAddress, initialMessage)
+  const withIntroduction = concat([withAddress, sealedIntroduction])
 
-  const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, initialMessage)])
-  return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), before, content, size)
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, withIntroduction, content, size)
 }
 
 async function sealLater(
@@ -286,23 +305,22 @@ async function sealLater(
   }
 
   const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
+  const outside = writeOutside({ salt, tag: await computeTag(suite.hash, headerKeys.tags, salt) })
 
   // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
   // secret is discarded.
   const decoy = hasSlot(size)
-    ? (await encapsulated(suite, ratchetKey)).ciphertext
+    ? (await encapsulateTo(suite, ratchetKey)).ciphertext
     : new Uint8Array()
-  const open = concat([outside, decoy])
-  const header = t.encode(
-    HEADER,
-    { ciphertext, ratchetKey, createdAtMs, number, before },
-    HEADER_BYTES,
-  )
+  const prefix = concat([outside, decoy])
 
-  const { key, nonce } = await salted(suite, headerKeys.headers, SEAL_HEADER, salt)
-  const withHeader = concat([open, await key.seal(nonce, open, header)])
-  return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
+  const fields = { ciphertext, ratchetKey, createdAtMs, number, before }
+  const header = t.encode(HEADER, fields, HEADER_BYTES)
+  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.headers, SEAL_HEADER, salt)
+  const withHeader = concat([prefix, await key.seal(nonce, prefix, header)])
+
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, withHeader, content, size)
 }
 
 /**
@@ -328,28 +346,33 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
     receiving.flatMap(({ skipped }) => skipped),
   )
   const live = all.filter(({ untilMs }) => untilMs > nowMs)
-  const tooMany = live.length - MAIL_SKIPPED_MAX
-  const isTidy = ({ receiving }: Session) =>
-    receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
-  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy)) {
+  const excess = live.length - MAIL_SKIPPED_MAX
+
+  const areKeysUnchanged = live.length === all.length && excess <= 0
+  if (areKeysUnchanged && sessionRecord.sessions.every(hasOnlyNeededChains)) {
     return sessionRecord
   }
 
-  const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
-  const retained = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
-  const tidied = (session: Session): Session => {
-    const chains = session.receiving.map((chain) => ({
-      ...chain,
-      skipped: chain.skipped.filter((one) => retained.has(one)),
-    }))
-    const receiving = chains
-      .filter((chain, i) => i === 0 || hasKeys(chain))
-      .slice(0, MAIL_CHAINS_MAX)
+  const oldestFirst = live.toSorted((one, other) => one.untilMs - other.untilMs)
+  const retained = new Set(excess > 0 ? oldestFirst.slice(excess) : live)
+  const sessions = sessionRecord.sessions.map((session) => retainKeys(session, retained))
 
-    return { ...session, receiving }
-  }
+  return { ...sessionRecord, sessions }
+}
 
-  return { ...sessionRecord, sessions: sessionRecord.sessions.map(tidied) }
+function hasOnlyNeededChains({ receiving }: Session): boolean {
+  return receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
+}
+
+/** Erases all other skipped keys, and the chains of earlier turns that have no key left. */
+function retainKeys(session: Session, retained: ReadonlySet<unknown>): Session {
+  const chains = session.receiving.map((chain) => ({
+    ...chain,
+    skipped: chain.skipped.filter((key) => retained.has(key)),
+  }))
+  const needed = chains.filter((chain, index) => index === 0 || hasKeys(chain))
+
+  return { ...session, receiving: needed.slice(0, MAIL_CHAINS_MAX) }
 }
 
 function hasKeys({ skipped }: { readonly skipped: readonly unknown[] }): boolean {

@@ -5,15 +5,20 @@ import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { INTRODUCTION_BYTES } from './envelope.ts'
-import { copied, ID_BYTES, listOf, MAILBOX_BYTES, SESSION_ID_BYTES } from './layout.ts'
+import { copied, ID_BYTES, MAILBOX_BYTES, SESSION_ID_BYTES, shortList } from './layout.ts'
 
 const VERSION = 1
 
 /** Codec for an optional value, which is preceded by a flag that says whether it is present. */
 function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return {
-    write: (value, to) => (value === undefined ? to.u8(0) : codec.write(value, to.u8(1))),
-    read: (from) => (t.flag.read(from) ? codec.read(from) : undefined),
+    write(value, to) {
+      return value === undefined ? to.u8(0) : codec.write(value, to.u8(1))
+    },
+    read(from) {
+      const isPresent = t.flag.read(from)
+      return isPresent ? codec.read(from) : undefined
+    },
   }
 }
 
@@ -43,7 +48,7 @@ const RECEIVING_CHAIN = t.record({
   key: maybe(key),
   next: t.u32,
   /** The keys of skipped messages, retained in case those messages arrive late. */
-  skipped: listOf(t.record({ number: t.u32, key, untilMs: t.u48 })),
+  skipped: shortList(t.record({ number: t.u32, key, untilMs: t.u48 })),
 })
 export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
 
@@ -118,7 +123,7 @@ const SESSION = t.record({
   root: key,
   phase: PHASE,
   /** The peer's turns, newest first. Only the newest can still be open. */
-  receiving: listOf(RECEIVING_CHAIN),
+  receiving: shortList(RECEIVING_CHAIN),
 })
 export type Session = t.Infer<typeof SESSION>
 
@@ -138,7 +143,7 @@ export const SESSION_RECORD = t.prefixed(
     /** If true, we send only in verified sessions. We still receive in all of them. */
     isStrict: t.flag,
     /** The most recently used session comes first. */
-    sessions: listOf(SESSION),
+    sessions: shortList(SESSION),
   }),
 )
 export type SessionRecord = t.Infer<typeof SESSION_RECORD>

@@ -28,19 +28,21 @@ export interface VapidSubtle {
 const PKCS8_START = 'MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCA'
 const UNCOMPRESSED_POINT = 4
 
-const bytesOf = (text: string) => fromBase64url(text) ?? []
-const partOf = (json: object) => toBase64url(utf8(JSON.stringify(json)))
+const KEY_LABEL = utf8('waypost/1 push')
+const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' }
+
+const decodeBase64url = (text: string) => fromBase64url(text) ?? []
+const encodeJwtPart = (json: object) => toBase64url(utf8(JSON.stringify(json)))
 
 export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
-  const number = new Uint8Array(
-    await subtle.digest('SHA-256', Uint8Array.of(...utf8('waypost/1 push'), ...secret)),
-  )
-  const pkcs8 = Uint8Array.of(...bytesOf(PKCS8_START), ...number)
-  const key = await subtle.importKey('pkcs8', pkcs8, { name: 'ECDSA', namedCurve: 'P-256' }, true, [
-    'sign',
-  ])
+  const digest = await subtle.digest('SHA-256', Uint8Array.of(...KEY_LABEL, ...secret))
+  const privateScalar = new Uint8Array(digest)
+  const pkcs8 = Uint8Array.of(...decodeBase64url(PKCS8_START), ...privateScalar)
+  const key = await subtle.importKey('pkcs8', pkcs8, KEY_ALGORITHM, true, ['sign'])
+
   const { x, y } = await subtle.exportKey('jwk', key)
-  const publicKey = toBase64url(Uint8Array.of(UNCOMPRESSED_POINT, ...bytesOf(x), ...bytesOf(y)))
+  const point = Uint8Array.of(UNCOMPRESSED_POINT, ...decodeBase64url(x), ...decodeBase64url(y))
+  const publicKey = toBase64url(point)
 
   return {
     publicKey,
@@ -55,7 +57,7 @@ export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
         exp: Math.floor(nowMs / 1_000) + VAPID_LIFETIME_S,
       }
 
-      const signed = `${partOf({ typ: 'JWT', alg: 'ES256' })}.${partOf(claims)}`
+      const signed = `${encodeJwtPart({ typ: 'JWT', alg: 'ES256' })}.${encodeJwtPart(claims)}`
       const signature = await subtle.sign({ name: 'ECDSA', hash: 'SHA-256' }, key, utf8(signed))
       return `vapid t=${signed}.${toBase64url(new Uint8Array(signature))}, k=${publicKey}`
     },

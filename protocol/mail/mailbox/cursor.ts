@@ -43,17 +43,18 @@ export class ReadPosition {
   /** Returns the next envelope to deliver, or undefined if all have been read. */
   next<T>(first: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
-    let lowest = Number.POSITIVE_INFINITY
+    let lowestLead = Number.POSITIVE_INFINITY
 
     for (const priority of PRIORITIES) {
       const { seq, lead } = this.queues[priority]
-      if (lead >= lowest) {
+      if (lead >= lowestLead) {
         continue
       }
 
       const found = first(priority, seq)
       if (found !== undefined) {
-        ;[next, lowest] = [found, lead]
+        next = found
+        lowestLead = lead
       }
     }
 
@@ -83,8 +84,13 @@ export class ReadPosition {
   }
 }
 
-function byPriority<Value>(of: (priority: Priority) => Value): Record<Priority, Value> {
-  return { critical: of('critical'), high: of('high'), normal: of('normal'), low: of('low') }
+function byPriority<Value>(create: (priority: Priority) => Value): Record<Priority, Value> {
+  return {
+    critical: create('critical'),
+    high: create('high'),
+    normal: create('normal'),
+    low: create('low'),
+  }
 }
 
 export const POSITION = t.mapped(

@@ -9,7 +9,7 @@
 // 2. A user's device gets a slot only with a fresh token from after the last removal.
 // 3. Replacements have strictly increasing times, so a client can tell which ones it has reported.
 
-import { DAY_MS } from '../../core/base/units.ts'
+import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
 import { isFresh } from '../../users/directory.ts'
 import { MAIL_DEVICES_MAX } from '../limits.ts'
 import type { ListedDevice } from './devices.ts'
@@ -18,7 +18,7 @@ import type { ListedDevice } from './devices.ts'
 export const REPLACEMENTS_MAX = 16
 
 /** A device's last-seen time is only rewritten after this long, to save row writes. */
-const SEEN_PRECISION_MS = 3_600_000
+const SEEN_PRECISION_MS = HOUR_MS
 
 /**
  * For how long a regular device is expected back. Without this allowance, a few private windows
@@ -123,6 +123,7 @@ export function admitDevice(
     return { kind: 'added', slot, roster: withDevice(roster, slot, newcomer) }
   }
 
+  // The list is full, so we replace the offline device that is least likely to come back.
   const [replaced] = devices
     .filter((device) => offlineIds.includes(device.id))
     .sort((one, other) => expectedUntilMs(one) - expectedUntilMs(other))
@@ -143,7 +144,7 @@ export function admitDevice(
 }
 
 export function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string): string[] {
-  return unclearedIds.filter((each) => each !== id)
+  return unclearedIds.filter((unclearedId) => unclearedId !== id)
 }
 
 function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
@@ -173,7 +174,10 @@ export function removeDevice(
 
   return {
     devices: roster.devices.map(mark),
-    replacements: roster.replacements.map((each) => ({ ...each, device: mark(each.device) })),
+    replacements: roster.replacements.map((replacement) => ({
+      ...replacement,
+      device: mark(replacement.device),
+    })),
     tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
     removedAtMs: nowMs,
     unclearedIds: unclearedExcept(roster, id),
@@ -190,9 +194,9 @@ export function removableDevices({ devices, replacements }: DeviceRoster) {
     .reverse()
   const all: (ListedDevice & { replacedAtMs?: number })[] = [...devices, ...replaced]
 
-  return all.filter(
-    (device) => !device.isRemoved && device === all.find(({ id }) => id === device.id),
-  )
+  // A device that was replaced and has come back occurs twice. Only its first entry counts.
+  const isFirstEntry = (device: ListedDevice) => device === all.find(({ id }) => id === device.id)
+  return all.filter((device) => !device.isRemoved && isFirstEntry(device))
 }
 
 /** Returns the replacements that have happened since the device in this slot first enrolled. */

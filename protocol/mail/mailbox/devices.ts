@@ -18,7 +18,10 @@ export interface MailboxAddress {
 
 /** Network names cannot contain a slash, so the name can be split unambiguously. */
 export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot = 0): string {
-  return `${network}/${typeof id === 'string' ? id : peerIdText(id)}${slot === 0 ? '' : `#${slot}`}`
+  const owner = typeof id === 'string' ? id : peerIdText(id)
+  const suffix = slot === 0 ? '' : `#${slot}`
+
+  return `${network}/${owner}${suffix}`
 }
 
 /**
@@ -26,7 +29,8 @@ export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot
  * object.
  */
 export function parseMailboxName(name: string | null | undefined): MailboxAddress | undefined {
-  const [network = '', id = '', ...more] = (name ?? '').replace(/#\d+$/, '').split('/')
+  const withoutSlot = (name ?? '').replace(/#\d+$/, '')
+  const [network = '', id = '', ...more] = withoutSlot.split('/')
   if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) {
     return undefined
   }
@@ -103,10 +107,13 @@ const SYSTEMS = {
  * own text in front of the user.
  */
 export function deviceName(userAgent: string): string {
-  const names = [PROGRAMS, SYSTEMS].map(
-    (table) => Object.entries(table).find(([, form]) => form.test(userAgent))?.[0],
-  )
+  const names = [findMatch(PROGRAMS, userAgent), findMatch(SYSTEMS, userAgent)]
   return names.filter(Boolean).join(' on ') || 'Unknown device'
+}
+
+function findMatch(patterns: Record<string, RegExp>, userAgent: string): string | undefined {
+  const [name] = Object.entries(patterns).find(([, pattern]) => pattern.test(userAgent)) ?? []
+  return name
 }
 
 /**

@@ -69,9 +69,11 @@ export class EnvelopeIndex {
   }
 
   expiredBy(nowMs: number): readonly EnvelopeHead[] {
-    return this.nextExpiryMs > nowMs
-      ? []
-      : [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
+    if (this.nextExpiryMs > nowMs) {
+      return []
+    }
+
+    return [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
   }
 
   [Symbol.iterator](): Iterator<EnvelopeHead> {

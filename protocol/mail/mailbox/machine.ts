@@ -26,16 +26,11 @@ import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 import { MAIL_SKIPPED_MAX } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
-import { CURSOR, POSITION, ReadPosition, SEQ_LIMIT } from './cursor.ts'
+import { CURSOR, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
-import {
-  DEFAULT_WINDOW,
-  MAILBOX_FULL_RETRY_MS,
-  MAILBOX_PAGE_ENVELOPES_MAX,
-  MAILBOX_WINDOW_BYTES_MAX,
-  MAILBOX_WINDOW_ENVELOPES_MAX,
-} from './limits.ts'
-import { allowedTtlMs, checkSizes, expiryOf, RateLimits, refused } from './put-limits.ts'
+import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
+import { OwnerConnection } from './owner-connection.ts'
+import { allowedTtlMs, checkSizes, computeExpiry, RateLimits, refused } from './put-limits.ts'
 import type {
   Amount,
   EnvelopeHead,
@@ -46,7 +41,6 @@ import type {
   Put,
   PutOutcome,
   StoredEnvelope,
-  Window,
 } from './types.ts'
 
 /** How long to wait after a storage failure, since an immediate retry would probably fail too. */
@@ -63,113 +57,6 @@ const OVERTAKEN_MAX = MAIL_SKIPPED_MAX / 2
  * client drops the duplicate.
  */
 export const MAILBOX_DELETED_IDS_MAX = 4_096
-
-/**
- * The part of the owner's connection that must survive hibernation. The rest is recomputed from the
- * stored envelopes.
- */
-const CONNECTION_STATE = t.record({
-  window: t.record({ envelopes: t.u32, bytes: t.u32 }),
-  position: POSITION,
-})
-
-/**
- * The mailbox's view of the owner's connection: its read position, and the envelopes in flight
- * (pushed but not yet deleted).
- */
-class OwnerConnection {
-  readonly position: ReadPosition
-  readonly #window: Window
-  #envelopes = 0
-  #bytes = 0
-
-  constructor(window: Window, position: ReadPosition, stored: Iterable<EnvelopeHead>) {
-    this.#window = {
-      envelopes: Math.min(window.envelopes, MAILBOX_WINDOW_ENVELOPES_MAX),
-      bytes: Math.min(window.bytes, MAILBOX_WINDOW_BYTES_MAX),
-    }
-    this.position = position
-    this.#count(stored)
-  }
-
-  /**
-   * Restores the connection after hibernation. The read position is capped at `seqAtStart`, because
-   * higher sequence numbers may be reused. If `state` is invalid, reading starts from the
-   * beginning.
-   */
-  static restore(
-    state: Uint8Array,
-    stored: Iterable<EnvelopeHead>,
-    seqAtStart: number,
-  ): OwnerConnection {
-    const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
-      t.tryDecode(CONNECTION_STATE, state) ?? {}
-
-    for (const priority of PRIORITIES) {
-      position.stepBack(priority, seqAtStart)
-    }
-
-    return new OwnerConnection(window, position, stored)
-  }
-
-  /** Returns the state that `restore` takes. */
-  state(): Uint8Array {
-    return t.encode(CONNECTION_STATE, { window: this.#window, position: this.position })
-  }
-
-  /**
-   * Returns true if the envelope fits in the window. An envelope larger than the window is sent
-   * once nothing else is in flight.
-   */
-  hasRoomFor({ bytes }: EnvelopeHead): boolean {
-    if (this.#envelopes >= this.#window.envelopes) {
-      return false
-    }
-
-    return this.#envelopes === 0 || this.#bytes + bytes <= this.#window.bytes
-  }
-
-  pushed(head: EnvelopeHead): void {
-    this.position.read(head)
-    this.#envelopes++
-    this.#bytes += head.bytes
-  }
-
-  forget(head: EnvelopeHead): void {
-    if (!this.position.has(head)) {
-      return
-    }
-
-    this.#envelopes--
-    this.#bytes -= head.bytes
-  }
-
-  /**
-   * Rewinds the read position so that these envelopes, and later ones of the same priority, are
-   * pushed again.
-   */
-  rewind(heads: Iterable<EnvelopeHead>, stored: Iterable<EnvelopeHead>): void {
-    for (const { priority, seq } of heads) {
-      this.position.stepBack(priority, seq - 1)
-    }
-
-    this.#count(stored)
-  }
-
-  #count(stored: Iterable<EnvelopeHead>): void {
-    this.#envelopes = 0
-    this.#bytes = 0
-
-    for (const head of stored) {
-      if (!this.position.has(head)) {
-        continue
-      }
-
-      this.#envelopes++
-      this.#bytes += head.bytes
-    }
-  }
-}
 
 export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /**
@@ -205,10 +92,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    */
   #retryAtMs: number | undefined
   #effects: MailboxEffect[] = []
-  /**
-   * True if the current input may have changed the owner's read position, which must then be saved.
-   */
-  #moved = false
+  /** True if the current input may have moved the owner's read position, which is then saved. */
+  #hasPositionMoved = false
 
   /**
    * `incarnation` must be a new random integer below 2^48 for each machine. Throws if the store
@@ -250,7 +135,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   receive(input: MailboxInput, nowMs: number): readonly MailboxEffect[] {
     this.#effects = []
-    this.#moved = false
+    this.#hasPositionMoved = false
 
     if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) {
       this.#retryAtMs = undefined
@@ -263,19 +148,17 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         this.#put(input.put, nowMs)
         break
 
-      case 'hello':
-        this.#attachOwner(
-          new OwnerConnection(input.window, this.#positionOf(input.cursor), this.#heads),
-          nowMs,
-        )
+      case 'hello': {
+        const position = this.#decodeCursor(input.cursor)
+        this.#attachOwner(new OwnerConnection(input.window, position, this.#heads), nowMs)
         break
+      }
 
-      case 'resumed':
-        this.#attachOwner(
-          OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart),
-          nowMs,
-        )
+      case 'resumed': {
+        const owner = OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart)
+        this.#attachOwner(owner, nowMs)
         break
+      }
 
       case 'ack':
         this.#ack(input.ids, nowMs)
@@ -291,7 +174,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         break
     }
 
-    if (this.#owner !== undefined && this.#moved) {
+    if (this.#owner !== undefined && this.#hasPositionMoved) {
       this.#effects.push({ kind: 'save', state: this.#owner.state() })
     }
 
@@ -350,13 +233,15 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     this.#hideExpired(nowMs)
-    const position = this.#positionOf(cursor)
-    const max = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
+
+    const position = this.#decodeCursor(cursor)
+    const envelopesMax = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
     const read: EnvelopeHead[] = []
     const envelopes: StoredEnvelope[] = []
     let bytes = 0
+
     let head = this.#next(position)
-    while (head !== undefined && envelopes.length < max) {
+    while (head !== undefined && envelopes.length < envelopesMax) {
       if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) {
         break
       }
@@ -374,11 +259,11 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       head = this.#next(position)
     }
 
-    for (const each of read) {
-      this.#noteDelivered(each)
+    for (const delivered of read) {
+      this.#noteDelivered(delivered)
     }
 
-    return { envelopes, cursor: this.#cursorOf(position), more: head !== undefined }
+    return { envelopes, cursor: this.#encodeCursor(position), more: head !== undefined }
   }
 
   // ---- storing ----------------------------------------------------------------------------------
@@ -401,8 +286,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
-    const expiresAtMs =
-      (this.#heads.get(id) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
+    const head = this.#heads.get(id) ?? this.#expired.get(key)
+    const expiresAtMs = head?.expiresAtMs ?? this.#deleted.get(key)
+
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
 
@@ -416,7 +302,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       source,
       bytes: envelope.length,
       storedAtMs: Math.floor(nowMs),
-      expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
+      expiresAtMs: computeExpiry(allowedTtlMs(put), nowMs),
     }
 
     if (!this.#heads.usage.hasRoomFor(head, this.#config)) {
@@ -448,7 +334,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * Returns a cursor's read position, or the beginning if the cursor is missing or from another
    * incarnation.
    */
-  #positionOf(bytes: Uint8Array | undefined): ReadPosition {
+  #decodeCursor(bytes: Uint8Array | undefined): ReadPosition {
     const cursor = bytes && t.tryDecode(CURSOR, bytes)
     if (cursor?.incarnation !== this.#incarnation) {
       return new ReadPosition()
@@ -458,13 +344,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return isPastEnd ? new ReadPosition() : cursor.position
   }
 
-  #cursorOf(position: ReadPosition): Uint8Array {
+  #encodeCursor(position: ReadPosition): Uint8Array {
     return t.encode(CURSOR, { incarnation: this.#incarnation, position })
   }
 
   #attachOwner(owner: OwnerConnection, nowMs: number): void {
     this.#owner = owner
-    this.#moved = true
+    this.#hasPositionMoved = true
 
     for (const head of this.#heads) {
       if (owner.position.has(head)) {
@@ -485,27 +371,22 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       return
     }
 
-    for (
-      let head = this.#next(owner.position);
-      head !== undefined;
-      head = this.#next(owner.position)
-    ) {
-      if (this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) {
+    while (true) {
+      const head = this.#next(owner.position)
+      if (head === undefined || this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) {
         return
       }
 
-      const stored =
-        fresh && head.seq === this.#seq
-          ? { ...head, envelope: fresh.envelope }
-          : this.#read(head, nowMs)
+      const isFresh = fresh !== undefined && head.seq === this.#seq
+      const stored = isFresh ? { ...head, envelope: fresh.envelope } : this.#read(head, nowMs)
       if (stored === undefined) {
         continue
       }
 
       owner.pushed(head)
-      this.#moved = true
+      this.#hasPositionMoved = true
       this.#noteDelivered(head)
-      this.#effects.push({ kind: 'push', stored, cursor: this.#cursorOf(owner.position) })
+      this.#effects.push({ kind: 'push', stored, cursor: this.#encodeCursor(owner.position) })
     }
   }
 
@@ -534,6 +415,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return undefined
   }
 
+  /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
   #next(position: ReadPosition): EnvelopeHead | undefined {
     const unread = (priority: Priority) =>
       this.#heads.first(priority, position.queues[priority].seq)
@@ -570,7 +452,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
     // the retry delay, so that the owner acknowledges them again.
     this.#owner?.rewind(deleted, this.#heads)
-    this.#moved = true
+    this.#hasPositionMoved = true
   }
 
   /**
@@ -594,14 +476,19 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
   }
 
-  #remove(heads: readonly EnvelopeHead[], as: 'acknowledged' | 'expired', nowMs: number): boolean {
+  /** Deletes envelopes from the store, and counts them. Returns false if the store fails. */
+  #remove(
+    heads: readonly EnvelopeHead[],
+    cause: 'acknowledged' | 'expired',
+    nowMs: number,
+  ): boolean {
     if (heads.length === 0) {
       return true
     }
 
     const counts = { ...this.#counts }
     for (const { priority } of heads) {
-      addMetric(counts, `${as} ${priority}`)
+      addMetric(counts, `${cause} ${priority}`)
     }
 
     try {

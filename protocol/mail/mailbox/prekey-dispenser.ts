@@ -9,7 +9,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
-import { readHead, type Split } from '../crypto/prekey-publication.ts'
+import { readHead, type SplitPublication } from '../crypto/prekey-publication.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from './limits.ts'
 import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './types.ts'
 
@@ -24,7 +24,7 @@ export class PrekeyDispenser {
     this.#store = store
   }
 
-  isNewest({ head }: Split): boolean {
+  isNewest({ head }: SplitPublication): boolean {
     const newest = this.#store.prekeyHead()
     return newest !== undefined && equalBytes(newest, head)
   }
@@ -33,23 +33,21 @@ export class PrekeyDispenser {
    * Stores a publication that has already been verified, unless it is already stored as the newest
    * one. Throws if the store fails.
    */
-  publish(publication: Split): void {
+  publish(publication: SplitPublication): void {
     if (this.isNewest(publication)) {
       return
     }
 
     const { head, oneTime } = publication
-    const [before, now] = [this.#store.prekeyHead(), head].map(
-      (each) => each && readHead(each)?.publicKey,
-    )
+    const previousHead = this.#store.prekeyHead()
+    const previousKey = previousHead && readHead(previousHead)?.publicKey
+    const newKey = readHead(head)?.publicKey
 
     // A different signed prekey may come from another device, which does not have the secrets of
     // the existing one-time prekeys.
-    this.#store.publish(
-      head,
-      oneTime,
-      before !== undefined && now !== undefined && equalBytes(before, now),
-    )
+    const keepsPrevious =
+      previousKey !== undefined && newKey !== undefined && equalBytes(previousKey, newKey)
+    this.#store.publish(head, oneTime, keepsPrevious)
   }
 
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
@@ -57,8 +55,9 @@ export class PrekeyDispenser {
     const { source, challenge } = request
     const head = this.#store.prekeyHead()
     const draws = this.#store.draws()
-    const own = draws.filter((draw) => source !== undefined && draw.source === source)
-    if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) {
+
+    const drawsBySource = draws.filter((draw) => source !== undefined && draw.source === source)
+    if (drawsBySource.length >= MAILBOX_SOURCE_DRAWS_MAX) {
       return { head }
     }
 

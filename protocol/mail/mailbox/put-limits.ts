@@ -45,16 +45,16 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
   }
 
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
-  return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
-    ? undefined
-    : refused('malformed')
+  const isWellFormed = id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
+
+  return isWellFormed ? undefined : refused('malformed')
 }
 
 /**
  * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded
  * up to the hour, so that one alarm deletes many envelopes.
  */
-export function expiryOf(ttlMs: number, nowMs: number): number {
+export function computeExpiry(ttlMs: number, nowMs: number): number {
   const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
   const endMs = nowMs + inBounds
   return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
@@ -95,7 +95,8 @@ export class RateLimits {
     const rates = this.#rates[sender]
     const charge: Charge = new Map()
 
-    for (const payer of source === undefined ? [sender] : [source, sender]) {
+    const payers = source === undefined ? [sender] : [source, sender]
+    for (const payer of payers) {
       const paid = this.#buckets.get(payer) ?? { envelopes: FULL, bytes: FULL }
       const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
       const byCount = take(paid.envelopes, rates.envelopes, 1 / share, nowMs)
@@ -136,29 +137,34 @@ const NOTHING: Amount = { envelopes: 0, bytes: 0 }
  */
 type Group = Priority | 'strangers' | 'large' | number
 
+interface Quota {
+  readonly group: Group
+  /** The fraction of the mailbox that the group can fill. */
+  readonly share: number
+}
+
 /**
- * Returns the groups that an envelope belongs to, together with the share of the mailbox that each
- * group can fill. An envelope counts towards its own priority and every more urgent one. A
- * stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved for
- * urgent messages.
+ * Returns the quotas that apply to an envelope. It counts towards its own priority and every more
+ * urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space
+ * reserved for urgent messages.
  */
-function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share: number][] {
+function listQuotas({ priority, sender, source, bytes }: Measured): Quota[] {
   const priorities =
     sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
-  const quotas = priorities.map((each): [Group, number] => [each, MAILBOX_SHARES[each]])
+  const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
 
   if (sender !== 'stranger') {
     return quotas
   }
 
-  quotas.push(['strangers', MAILBOX_STRANGERS_SHARE])
+  quotas.push({ group: 'strangers', share: MAILBOX_STRANGERS_SHARE })
 
   if (source !== undefined) {
-    quotas.push([source, MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE])
+    quotas.push({ group: source, share: MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE })
   }
 
   if (bytes > MAILBOX_SMALL_BYTES_MAX) {
-    quotas.push(['large', MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE])
+    quotas.push({ group: 'large', share: MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE })
   }
 
   return quotas
@@ -178,7 +184,7 @@ export class Usage {
    * the smallest mailbox.
    */
   hasRoomFor(head: Measured, { envelopesMax, bytesMax }: MailboxConfig): boolean {
-    return quotasOf(head).every(([group, share]) => {
+    return listQuotas(head).every(({ group, share }) => {
       const used = this.#groups.get(group)
       if (used === undefined) {
         return true
@@ -192,7 +198,7 @@ export class Usage {
 
   /** Adds the envelope if `by` is 1, and removes it if `by` is -1. */
   change(head: Measured, by: 1 | -1): void {
-    for (const [group] of quotasOf(head)) {
+    for (const { group } of listQuotas(head)) {
       const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
       if (envelopes + by === 0) {
         this.#groups.delete(group)

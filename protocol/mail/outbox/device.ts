@@ -125,6 +125,7 @@ export class Device {
     }
   }
 
+  /** `newest` is the stream's last message, up to which a refusal applies. */
   putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
     if (outcome.kind === 'later' && !outcome.isAnswered) {
@@ -145,6 +146,7 @@ export class Device {
       return
     }
 
+    // A changed device list is retried at once, unless the previous put has failed too.
     if (outcome.kind === 'refused') {
       this.refusal = { failure: outcome.failure, through: newest }
       this.retryAtMs = nowMs + REFUSED_RETRY_MS

@@ -107,6 +107,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
     this.#effects = []
     const dateMs = this.#context.dateMs(nowMs)
+
     const changed = this.#apply(input, nowMs)
     for (const stream of changed) {
       stream.review(nowMs, this.#caughtUpAtMs)
@@ -148,14 +149,15 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'cancel':
         return this.#cancel(input.id)
 
-      case 'replaced':
-        for (const message of this.#streamsTo(input.former).flatMap((stream) =>
-          stream.takeUnsent(input.userId),
-        )) {
+      case 'replaced': {
+        const streams = this.#streamsTo(input.former)
+        const unsent = streams.flatMap((stream) => stream.takeUnsent(input.userId))
+        for (const message of unsent) {
           this.#add({ ...message, to: input.to }, nowMs)
         }
 
         return this.#streamsTo(input.former)
+      }
 
       case 'denied': {
         const streams = input.to === undefined ? this.#all : this.#streamsTo(input.to)
@@ -209,8 +211,10 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     // Each run starts counting at the current time. A device that was restored from a backup would
     // otherwise reuse numbers, and its new messages would be acknowledged as duplicates.
     this.#firstNumber ??= this.#context.dateMs(nowMs) * NUMBERS_PER_MS
+
     const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, nowMs)
-    stream.add(message, Math.max(stream.record.lastNumber + 1, this.#firstNumber), nowMs)
+    const number = Math.max(stream.record.lastNumber + 1, this.#firstNumber)
+    stream.add(message, number, nowMs)
     stream.advance(nowMs)
   }
 
@@ -219,6 +223,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return update(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
   }
 
+  /** Drops confirmed messages until another message fits. Returns false if it still does not. */
   #makeRoom(addedBytes: number): boolean {
     const streams = this.#all
     let count = streams.reduce((sum, stream) => sum + stream.messages.size, 1)
@@ -279,12 +284,14 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   #caughtUp(isComplete: boolean, nowMs: number): void {
     if (isComplete) {
       this.#caughtUpAtMs = this.#catchUp?.beganAtMs ?? 0
+      this.#catchUpFailures = 0
+    } else {
+      this.#catchUpFailures += 1
     }
 
+    const delayMs = backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
     this.#catchUp = undefined
-    this.#catchUpFailures = isComplete ? 0 : this.#catchUpFailures + 1
-    this.#catchUpRetryAtMs =
-      nowMs + backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
+    this.#catchUpRetryAtMs = nowMs + delayMs
   }
 
   get #wantsCatchUp(): boolean {

@@ -7,7 +7,7 @@ import { backoffMs } from '../../core/base/backoff.ts'
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { findFate, lastNumber } from '../acknowledgement.ts'
+import { type Fate, findFate, lastNumber } from '../acknowledgement.ts'
 import type { Heading, Predecessor } from '../envelope-content.ts'
 import {
   MAIL_BATCH_ENVELOPES_MAX,
@@ -22,6 +22,7 @@ import {
 } from '../limits.ts'
 import { Device } from './device.ts'
 import type {
+  AckKey,
   Batch,
   DeviceInput,
   Failure,
@@ -30,6 +31,7 @@ import type {
   OutboxEffect,
   OutboxMessage,
   OutboxOptions,
+  Path,
   StreamInput,
   StreamRecord,
 } from './types.ts'
@@ -165,9 +167,7 @@ export class OutboxStream {
     this.#failQueued(failure, (message) => this.#isRefused(message))
   }
 
-  /**
-   * Repeats the messages that wait for an acknowledgement, which makes the devices send another.
-   */
+  /** Repeats the unacknowledged messages, which makes the devices acknowledge them again. */
   repeatStored(): void {
     for (const device of this.#devices.values()) {
       if (device.cursor.stored > device.cursor.acknowledged) {
@@ -207,11 +207,13 @@ export class OutboxStream {
     const acknowledged = [...this.#devices.values()].map(({ cursor }) => cursor.acknowledged)
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
     const transmittedThrough = this.#transmittedThrough
+
     this.#nextDeadlineMs = Infinity
     this.#confirmedThrough = Math.max(0, ...acknowledged)
     this.needsCatchUp = false
 
     for (const message of this.messages.values()) {
+      // The plaintext is needed until all devices have the message, or until it expires.
       const isComplete = isConfirmed(message) && message.number <= completeThrough
       const isNeeded = !isComplete && dateMs < message.expiresAtMs
       if (!isNeeded && message.state === 'finished') {
@@ -246,7 +248,8 @@ export class OutboxStream {
     const devices = [...this.#devices.values()]
 
     for (const device of devices) {
-      if ((device.cursor.repeatAtMs ?? Infinity) <= dateMs) {
+      const isRepeatDue = (device.cursor.repeatAtMs ?? Infinity) <= dateMs
+      if (isRepeatDue) {
         device.rewind()
       }
 
@@ -261,14 +264,7 @@ export class OutboxStream {
 
     const listAtMs = Math.max(this.#listRetryAtMs, this.#nextListDateMs() - offsetMs)
     if (listAtMs <= nowMs && this.#context.startRequest(this)) {
-      this.#listingThrough = this.record.lastNumber
-      const queued = [...this.messages.values()].filter(({ state }) => state === 'queued')
-      this.#context.emit({
-        kind: 'list',
-        stream: this.record.id,
-        to: this.record.to,
-        userId: findUser(queued),
-      })
+      this.#requestList()
     }
 
     const deviceTimers = devices.flatMap(({ stallAtMs, retryAtMs, cursor }) => [
@@ -284,6 +280,15 @@ export class OutboxStream {
 
   // ---- devices ----------------------------------------------------------------------------------
 
+  #requestList(): void {
+    const { id, to, lastNumber } = this.record
+    const queued = [...this.messages.values()].filter(({ state }) => state === 'queued')
+
+    this.#listingThrough = lastNumber
+    this.#context.emit({ kind: 'list', stream: id, to, userId: findUser(queued) })
+  }
+
+  /** Returns the date at which the recipient's devices should be looked up again. */
   #nextListDateMs(): number {
     if (this.bytes === 0 || this.#listingThrough !== undefined) {
       return Infinity
@@ -314,21 +319,20 @@ export class OutboxStream {
     this.#listingThrough = undefined
 
     if (listing === undefined) {
-      this.#listRetryAtMs =
-        nowMs +
-        backoffMs(
-          this.#failedLookups++,
-          MAIL_RETRY_BASE_MS,
-          MAIL_RETRY_MAX_MS,
-          this.#context.random,
-        )
+      const { random } = this.#context
+      const delayMs = backoffMs(this.#failedLookups, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
+      this.#failedLookups += 1
+      this.#listRetryAtMs = nowMs + delayMs
       return
     }
 
     const isEmpty = listing.devices.length === 0
     const isSignedOut = isEmpty && listing.hadDevices
+
+    // The recipient's own id stands for the device on which a signed-out user logs in next.
     this.#setDevices(isSignedOut ? [this.record.to] : listing.devices, listing.hadDevices)
     this.#confirmList(through, nowMs)
+
     this.record.listVersion = isEmpty ? '' : listing.version
     this.#isListStale = isEmpty && through < this.record.lastNumber
     this.#failedLookups = 0
@@ -367,8 +371,9 @@ export class OutboxStream {
   }
 
   /**
-   * A stolen device may have learned the keys of the others by posing as them. Messages that are
-   * newer than our last list may have been prepared after its removal, and never have left.
+   * Retires all acknowledgement keys when a device has left the list, because a stolen device may
+   * have learned the keys of the others by posing as them. A retired key cannot confirm messages
+   * that are newer than our last list, which may never have left this device.
    */
   #retireKeys(): void {
     for (const key of this.record.keys.filter(({ isRetired }) => !isRetired)) {
@@ -397,7 +402,7 @@ export class OutboxStream {
   #deviceChanged({ kind, device: id }: DeviceInput, nowMs: number): void {
     const device = this.#devices.get(id)
 
-    // Whatever an ignored greeting has missed takes the mailbox.
+    // Repeated greetings are rate limited. If we ignore one, the device gets its mail by mailbox.
     if (kind === 'linked' && device?.link !== 'none' && this.bytes > 0) {
       const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
       if (!taken.ok) {
@@ -428,12 +433,8 @@ export class OutboxStream {
   // ---- transmitting -----------------------------------------------------------------------------
 
   #sendByLink(device: Device, nowMs: number): void {
-    const window = this.#select(
-      device,
-      device.cursor.acknowledged,
-      LINK_WINDOW,
-      this.#context.dateMs(nowMs),
-    )
+    const dateMs = this.#context.dateMs(nowMs)
+    const window = this.#select(device, device.cursor.acknowledged, LINK_WINDOW, dateMs)
 
     const fresh = window.filter(({ message }) => message.number > device.linkedThrough)
     const last = fresh.at(-1)
@@ -447,7 +448,11 @@ export class OutboxStream {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
     const selected = this.#select(device, device.reached, window, this.#context.dateMs(nowMs))
     const through = selected.at(-1)?.message.number
-    if (through === undefined || (device.startsOver && !this.#startOver(device, nowMs))) {
+    if (through === undefined) {
+      return
+    }
+
+    if (device.startsOver && !this.#startOver(device, nowMs)) {
       return
     }
 
@@ -511,15 +516,9 @@ export class OutboxStream {
   }
 
   #prepareBatch({ cursor }: Device, selected: readonly Selected[]): Batch {
-    const { id: stream, to, priority, listVersion, keys } = this.record
+    const { id: stream, to, priority, listVersion } = this.record
     const oldest = this.messages.values().next().value?.number ?? 0
-
-    let ackKey = keys.find((key) => key.device === cursor.id && !key.isRetired)
-    if (ackKey === undefined) {
-      ackKey = { key: this.#context.newSecret(32), device: cursor.id, through: 0, isRetired: false }
-      const stillUseful = keys.filter((key) => !key.isRetired || key.through >= oldest)
-      this.record.keys = [ackKey, ...stillUseful].slice(0, ACK_KEYS_MAX)
-    }
+    const ackKey = this.#findOrCreateAckKey(cursor.id, oldest)
 
     const headings: Heading[] = []
     for (const { message, after } of selected) {
@@ -544,10 +543,22 @@ export class OutboxStream {
     return { to, device: cursor.id, stream, listVersion, userId, headings }
   }
 
-  #putEnded(
-    { device: id, outcome }: Extract<StreamInput, { kind: 'putEnded' }>,
-    nowMs: number,
-  ): void {
+  #findOrCreateAckKey(device: PeerId, oldestNumber: number): AckKey {
+    const { keys } = this.record
+    const current = keys.find((key) => key.device === device && !key.isRetired)
+    if (current !== undefined) {
+      return current
+    }
+
+    const created = { key: this.#context.newSecret(32), device, through: 0, isRetired: false }
+    const stillUseful = keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
+    this.record.keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
+
+    return created
+  }
+
+  #putEnded(input: Extract<StreamInput, { kind: 'putEnded' }>, nowMs: number): void {
+    const { device: id, outcome } = input
     const device = this.#devices.get(id)
     if (device?.put === undefined) {
       return
@@ -566,10 +577,8 @@ export class OutboxStream {
 
   // ---- outcomes ---------------------------------------------------------------------------------
 
-  #acknowledged(
-    { ackKey, runs, hasGap, via }: Extract<StreamInput, { kind: 'acknowledged' }>,
-    nowMs: number,
-  ): void {
+  #acknowledged(input: Extract<StreamInput, { kind: 'acknowledged' }>, nowMs: number): void {
+    const { ackKey, runs, hasGap, via } = input
     const key = this.record.keys.find(({ key }) => key === ackKey)
     if (key === undefined) {
       return
@@ -589,25 +598,28 @@ export class OutboxStream {
       }
 
       const fate = message.state === 'finished' ? 'skipped' : findFate(runs, message.number)
-      if (fate === 'skipped' || fate === message.state) {
-        continue
+      if (fate !== 'skipped' && fate !== message.state) {
+        this.#reportFate(message, fate, via)
       }
-
-      if (message.state === 'queued') {
-        this.#context.emit({ kind: 'sent', id: message.id, via })
-      }
-
-      if (message.state !== 'delivered' && fate !== 'refused') {
-        this.#context.emit({ kind: 'receipt', message, state: 'delivered' })
-      }
-
-      if (fate !== 'delivered') {
-        this.#context.emit({ kind: 'receipt', message, state: fate === 'read' ? 'read' : 'failed' })
-      }
-
-      message.state = fate === 'delivered' ? 'delivered' : 'finished'
-      this.#context.emit({ kind: 'saveMessage', message })
     }
+  }
+
+  /** One acknowledgement can move a message through several states, and each is reported. */
+  #reportFate(message: OutboxMessage, fate: Fate | undefined, via: Path): void {
+    if (message.state === 'queued') {
+      this.#context.emit({ kind: 'sent', id: message.id, via })
+    }
+
+    if (message.state !== 'delivered' && fate !== 'refused') {
+      this.#context.emit({ kind: 'receipt', message, state: 'delivered' })
+    }
+
+    if (fate !== 'delivered') {
+      this.#context.emit({ kind: 'receipt', message, state: fate === 'read' ? 'read' : 'failed' })
+    }
+
+    message.state = fate === 'delivered' ? 'delivered' : 'finished'
+    this.#context.emit({ kind: 'saveMessage', message })
   }
 
   /** A message is sent once all working mailboxes have it, and fails if all of them refuse it. */

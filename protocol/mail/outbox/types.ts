@@ -94,17 +94,20 @@ export interface Batch {
 }
 
 /** Inputs that concern one stream. */
-export type StreamInput = {
-  readonly stream: string
-} /** Answers `list`. There is no listing if the edge could not be reached. */ & (
-  | { readonly kind: 'listed'; readonly listing: Listing | undefined }
-  | { readonly kind: 'putEnded'; readonly device: PeerId; readonly outcome: PutOutcome }
+export type StreamInput =
+  /** Answers `list`. There is no listing if the edge could not be reached. */
+  | { readonly kind: 'listed'; readonly stream: string; readonly listing: Listing | undefined }
+  | {
+      readonly kind: 'putEnded'
+      readonly stream: string
+      readonly device: PeerId
+      readonly outcome: PutOutcome
+    }
   | ({
       readonly kind: 'acknowledged'
       readonly ackKey: string
       readonly via: Path
     } & Acknowledgement)
-)
 
 /** Inputs that concern all streams to a device. */
 export interface DeviceInput {

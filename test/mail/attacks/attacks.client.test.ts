@@ -27,7 +27,7 @@ import {
   type MailboxSocket,
   storedEnvelopeOf,
 } from './hostile-edge.ts'
-import { attacker, idOf, said, saidInOrder } from './hostile-peer.ts'
+import { attacker, idOf, numberedContent, said } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 
 /**
@@ -164,7 +164,7 @@ describe('a client with a malicious mailbox', () => {
     const envelopes: HostileEnvelope[] = []
 
     for (let n = 0; n < 160; n++) {
-      envelopes.push(await seals(saidInOrder(n, 240 * KIB)))
+      envelopes.push(await seals(numberedContent(n, 240 * KIB)))
     }
 
     // The junk below may displace an envelope, which then comes after later ones. One always does.

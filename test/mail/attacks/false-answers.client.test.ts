@@ -6,7 +6,7 @@ import { openSuite } from '../../../client/core/identity/identity.ts'
 import {
   HEAD_BYTES,
   joinBundle,
-  type Split,
+  type SplitPublication,
   splitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { makePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
@@ -85,7 +85,7 @@ describe('a sender that gets forged prekeys', () => {
 
   const madeBy = async (owner: MailOwner, nowMs = Date.now()) => {
     const { publication } = await makePrekeys(await openSuite(), owner, nowMs, undefined, 2)
-    return splitPublication(publication) as Split
+    return splitPublication(publication) as SplitPublication
   }
 
   it.each<[string, (owner: MailOwner) => Promise<Uint8Array>]>([

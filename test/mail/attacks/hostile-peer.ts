@@ -52,7 +52,7 @@ function encodedMessage(n: number, message: unknown): Uint8Array {
 }
 
 /** Like an honest sender's message, this one names its predecessor, and so cannot overtake it. */
-export function saidInOrder(n: number, bytes: number): Content {
+export function numberedContent(n: number, bytes: number): Content {
   const predecessor = { number: n, expiresAtMs: Date.now() + 600_000 }
   return said(n, bytes, n === 0 ? [] : [predecessor])
 }

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
-import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
+import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { cases } from '../../support/cases.ts'
@@ -84,7 +84,7 @@ describe('when the edge is malicious', () => {
     const envelope = await alice.writes(bob, text)
     expect(envelope.length).toBe(kib * KIB)
     const before = bob.kept()
-    const [header, body] = [headerAt(envelope.length), bodyAt('later', envelope.length)]
+    const [header, body] = [headerOffset(envelope.length), bodyOffset('later', envelope.length)]
     const places: Record<number, string> = {
       0: 'malformed',
       1: 'not-for-us',

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { ADDRESS_AT } from '../../../protocol/mail/crypto/envelope.ts'
+import { ADDRESS_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
 import { encapsulated } from '../../../protocol/mail/crypto/initial-message.ts'
 import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
@@ -61,7 +61,7 @@ it('a damaged first message yields a drop, without any new state', async () => {
   const { alice, bob } = await pairOf(suite)
   const envelope = await alice.writes(bob, 'hello')
   expect(await bob.opens(envelope.with(-1, ~envelope.at(-1)!))).toEqual(dropped('unopened'))
-  expect(await bob.opens(envelope.fill(0, ADDRESS_AT - 32, ADDRESS_AT))).toEqual(
+  expect(await bob.opens(envelope.fill(0, ADDRESS_OFFSET - 32, ADDRESS_OFFSET))).toEqual(
     dropped('not-for-us'),
   )
 })

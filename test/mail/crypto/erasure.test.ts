@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { INTRODUCTION_AT } from '../../../protocol/mail/crypto/envelope.ts'
+import { INTRODUCTION_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
 import { isErased, watchSecrets } from '../../core/crypto/erasure.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { pairOf } from './correspondents.ts'
@@ -57,7 +57,9 @@ describe.each([true, false])('with a one-time prekey: %s', (oneTime) => {
     const { alice, bob, used } = await watched()
     const envelope = await alice.writes(bob, 'first', { oneTime })
     expect(
-      await bob.reads(envelope.with(INTRODUCTION_AT, ~(envelope[INTRODUCTION_AT] as number))),
+      await bob.reads(
+        envelope.with(INTRODUCTION_OFFSET, ~(envelope[INTRODUCTION_OFFSET] as number)),
+      ),
     ).toBe('(unopened)')
     expect(used.map(isErased)).toEqual(new Array(4).fill(true))
   })

@@ -5,7 +5,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
-import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
+import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
 import { encapsulated, introductionPsk } from '../../../protocol/mail/crypto/initial-message.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
@@ -332,12 +332,12 @@ describe('a peer with an established session', () => {
 
       // If the key and nonce were reused, the ciphertexts would differ in the same way as the
       // plaintexts.
-      const at = bodyAt(kind, one.length)
+      const at = bodyOffset(kind, one.length)
       const differs = one.subarray(at, at + 1_000).map((byte, i) => byte ^ (two[at + i] ?? 0))
       expect(differs.filter((byte) => byte === 0xff).length).toBeLessThan(100)
       const headers = one
-        .subarray(headerAt(one.length), at - 16)
-        .map((byte, i) => byte ^ (two[headerAt(one.length) + i] ?? 0))
+        .subarray(headerOffset(one.length), at - 16)
+        .map((byte, i) => byte ^ (two[headerOffset(one.length) + i] ?? 0))
       expect(headers.filter((byte) => byte === 0).length).toBeLessThan(100)
     }
   })

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { leafOf, treeOf } from '../../../protocol/mail/crypto/merkle-tree.ts'
+import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
 import {
   HEAD_BYTES,
   ONE_TIME_BYTES,
@@ -228,7 +228,7 @@ describe('a malicious edge', () => {
     // The forged prekey has a valid Merkle path, but the path leads to the root of a tree that the
     // edge built.
     const key = mallory.publication.subarray(ONE.key, ONE.path)
-    const tree = await treeOf(suite.hash, [await leafOf(suite.hash, new Uint8Array(8), key)])
+    const tree = await buildTree(suite.hash, [await hashLeaf(suite.hash, new Uint8Array(8), key)])
     const forged = patched(
       patched(patched(ours, ONE.id, new Uint8Array(8)), ONE.key, key),
       ONE.path,

@@ -20,9 +20,9 @@ import {
   checkAccess,
   dayOf,
   envelopeHash,
-  envelopeIdOf,
   mailResource,
   type ProofContext,
+  toEnvelopeId,
   verifyProof,
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import type { Proof } from '../../../protocol/mail/frames.ts'
@@ -90,7 +90,7 @@ describe('a contact', () => {
       expect(await verify(await access(key))).toEqual(contact)
     }
 
-    expect(envelopeIdOf(ofEnvelope)).toEqual(contact.id)
+    expect(toEnvelopeId(ofEnvelope)).toEqual(contact.id)
     expect(await verify(await access(), { keys, strangers: false })).toEqual(contact)
   })
 
@@ -147,7 +147,7 @@ describe('an unknown sender', () => {
   it('needs a proof of work for its envelope', async () => {
     expect(await verify(await proven())).toEqual({
       sender: 'stranger',
-      id: envelopeIdOf(ofEnvelope),
+      id: toEnvelopeId(ofEnvelope),
     })
   })
 

@@ -5,7 +5,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
-import { headerKeysOf, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
+import { deriveHeaderKeys, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import type { SendingPhase } from '../../../protocol/mail/crypto/session.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
@@ -225,7 +225,7 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
     ciphertext: new Uint8Array(1_120),
     ratchetKey: new Uint8Array(1_216),
     seed: suite.random(32),
-    answer: await headerKeysOf(suite.hash, session.root, session.turn + 1),
+    answer: await deriveHeaderKeys(suite.hash, session.root, session.turn + 1),
   }
 
   const mirror = thief.stolen()

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { deviceDirectory } from '../../support/users.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
-import type { PersonSays } from '../support/person.ts'
+import type { PersonEvent } from '../support/person.ts'
 
 const directory = deviceDirectory(1)
 let edge: LocalEdge
@@ -30,7 +30,7 @@ it('sends and receives mail in a second process, before and after the first one 
     second.kill()
     await once(second, 'exit')
   })
-  const events: PersonSays[] = []
+  const events: PersonEvent[] = []
   createInterface(second.stdout).on('line', (line) => events.push(JSON.parse(line)))
   const count = (kind: string) => events.filter((event) => event.kind === kind).length
 

@@ -15,8 +15,8 @@ import { passFor, type TestPass } from '../../support/passes.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { decodeMail } from '../wire/decode.ts'
 
-type Heard = MailFrame | Frame
-type HeardKind = Heard['kind']
+type ReceivedFrame = MailFrame | Frame
+type FrameKind = ReceivedFrame['kind']
 
 export const pathOf = ({ text, network }: Pick<MailOwner, 'text' | 'network'>, rest = '') =>
   `/v1/mailboxes/${text}${rest}?network=${network}`
@@ -33,7 +33,7 @@ export function helloOf(fields: Partial<HelloFrame> = {}): HelloFrame {
 }
 
 export class MailSocket {
-  readonly frames: Heard[] = []
+  readonly frames: ReceivedFrame[] = []
   /** Number of binary WebSocket messages received. Each message can contain several frames. */
   messages = 0
   pongs = 0
@@ -94,12 +94,12 @@ export class MailSocket {
   }
 
   /** Returns the next unread frame of this kind, and skips those before it. */
-  async next<Kind extends HeardKind>(kind: Kind): Promise<Extract<Heard, { kind: Kind }>> {
+  async next<Kind extends FrameKind>(kind: Kind): Promise<Extract<ReceivedFrame, { kind: Kind }>> {
     for (;;) {
       while (this.#read < this.frames.length) {
-        const frame = this.frames[this.#read++] as Heard
+        const frame = this.frames[this.#read++] as ReceivedFrame
         if (frame.kind === kind) {
-          return frame as Extract<Heard, { kind: Kind }>
+          return frame as Extract<ReceivedFrame, { kind: Kind }>
         }
       }
 
@@ -111,11 +111,11 @@ export class MailSocket {
     }
   }
 
-  async all<Kind extends HeardKind>(
+  async all<Kind extends FrameKind>(
     kind: Kind,
     count: number,
-  ): Promise<Extract<Heard, { kind: Kind }>[]> {
-    const frames: Extract<Heard, { kind: Kind }>[] = []
+  ): Promise<Extract<ReceivedFrame, { kind: Kind }>[]> {
+    const frames: Extract<ReceivedFrame, { kind: Kind }>[] = []
     while (frames.length < count) {
       frames.push(await this.next(kind))
     }
@@ -123,8 +123,11 @@ export class MailSocket {
     return frames
   }
 
-  of<Kind extends HeardKind>(kind: Kind): Extract<Heard, { kind: Kind }>[] {
-    return this.frames.filter((frame) => frame.kind === kind) as Extract<Heard, { kind: Kind }>[]
+  of<Kind extends FrameKind>(kind: Kind): Extract<ReceivedFrame, { kind: Kind }>[] {
+    return this.frames.filter((frame) => frame.kind === kind) as Extract<
+      ReceivedFrame,
+      { kind: Kind }
+    >[]
   }
 
   async closing(): Promise<CloseSeen> {
@@ -162,6 +165,6 @@ export class MailSocket {
   }
 }
 
-function frameOf(bytes: Uint8Array): Heard {
+function frameOf(bytes: Uint8Array): ReceivedFrame {
   return bytes[0] === FRAME.refusal || bytes[0] === FRAME.pass ? decode(bytes) : decodeMail(bytes)
 }

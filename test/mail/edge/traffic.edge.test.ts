@@ -16,7 +16,7 @@ import { CROWDED, sleep, type Transport } from '../traffic/transport.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 
 const here: Transport = {
-  async ask(path, init) {
+  async request(path, init) {
     const response = await exports.default.fetch(ORIGIN + path, init as never)
     const text = await response.text()
     return { status: response.status, body: text === '' ? undefined : JSON.parse(text) }
@@ -63,7 +63,13 @@ function idsOnDisk({ id }: MailOwner): Promise<ReadonlySet<string>> {
 
 async function survives(webSockets: 'hibernate' | 'close', times: number): Promise<void> {
   const random = seeded(1)
-  const traffic = await Traffic.begin({ way: here, senders: 8, owners: 3, seed: 1, pauseMs: 60 })
+  const traffic = await Traffic.begin({
+    transport: here,
+    senders: 8,
+    owners: 3,
+    seed: 1,
+    pauseMs: 60,
+  })
   const { ledger, mailboxes } = traffic
   let [evictions, found] = [0, 0]
 

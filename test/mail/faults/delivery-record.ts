@@ -6,10 +6,10 @@
 // before the handler's completion was stored. The message must not arrive again if the peer has
 // since received a later message from the same sender, or if the sender got a `read` receipt.
 
-import type { PersonSays } from '../support/person.ts'
+import type { PersonEvent } from '../support/person.ts'
 
 /** Which run of the recipient's process received a message, and when the handler finished. */
-interface Heard {
+interface Reception {
   readonly life: number
   handledAtMs: number | undefined
 }
@@ -17,7 +17,7 @@ interface Heard {
 class Conversation {
   readonly sending = new Set<number>()
   readonly sent = new Map<number, string>()
-  readonly heard = new Map<number, Heard>()
+  readonly heard = new Map<number, Reception>()
   readonly read = new Set<string>()
   /** The highest message number received, overall and in each run of the recipient's process. */
   last = -1
@@ -39,38 +39,38 @@ export class MailRecord {
   readonly #endsMs = new Map<string, number[]>()
 
   /** Records an event from a client. `life` counts the runs of its process, starting at 0. */
-  note(person: string, life: number, said: PersonSays): void {
-    switch (said.kind) {
+  note(person: string, life: number, event: PersonEvent): void {
+    switch (event.kind) {
       case 'sending':
         this.counts.sending++
-        this.#of(person, said.peer).sending.add(said.n)
+        this.#conversation(person, event.peer).sending.add(event.n)
         return
 
       case 'sent':
         this.counts.sent++
 
-        if (said.via !== 'mailbox') {
-          this.faults.push(`message ${said.n} was sent via ${said.via} instead of the mailbox`)
+        if (event.via !== 'mailbox') {
+          this.faults.push(`message ${event.n} was sent via ${event.via} instead of the mailbox`)
         }
 
-        this.#of(person, said.peer).sent.set(said.n, said.id)
+        this.#conversation(person, event.peer).sent.set(event.n, event.id)
         return
 
       case 'failed':
-        this.faults.push(`sending ${said.n} failed: ${said.code}`)
+        this.faults.push(`sending ${event.n} failed: ${event.code}`)
         return
 
       case 'read':
-        this.#of(person, said.peer).read.add(said.id)
+        this.#conversation(person, event.peer).read.add(event.id)
         return
 
       case 'heard':
-        return this.#hear(person, life, said)
+        return this.#onReceived(person, life, event)
 
       case 'handled': {
-        const heard = this.#of(said.peer, person).heard.get(said.n)
+        const heard = this.#conversation(event.peer, person).heard.get(event.n)
         if (heard !== undefined) {
-          heard.handledAtMs = said.atMs
+          heard.handledAtMs = event.atMs
         }
       }
     }
@@ -83,7 +83,7 @@ export class MailRecord {
   }
 
   next(from: string, to: string): number {
-    return Math.max(-1, ...this.#of(from, to).sending) + 1
+    return Math.max(-1, ...this.#conversation(from, to).sending) + 1
   }
 
   get isAllHeard(): boolean {
@@ -102,7 +102,7 @@ export class MailRecord {
     }
   }
 
-  #of(from: string, to: string): Conversation {
+  #conversation(from: string, to: string): Conversation {
     const key = `${from.slice(0, 6)} to ${to.slice(0, 6)}`
     const known = this.#conversations.get(key) ?? new Conversation()
     this.#conversations.set(key, known)
@@ -110,47 +110,53 @@ export class MailRecord {
     return known
   }
 
-  #hear(
+  #onReceived(
     person: string,
     life: number,
-    said: Extract<PersonSays, { kind: 'heard' | 'handled' }>,
+    event: Extract<PersonEvent, { kind: 'heard' | 'handled' }>,
   ): void {
-    const { peer, n } = said
-    const talk = this.#of(peer, person)
+    const { peer, n } = event
+    const conversation = this.#conversation(peer, person)
     const what = `${n} of ${peer.slice(0, 6)} to ${person.slice(0, 6)}, received in run ${life},`
 
-    if (!talk.sending.has(n)) {
+    if (!conversation.sending.has(n)) {
       this.faults.push(`${what} was never sent`)
     }
 
-    const before = talk.heard.get(n)
+    const before = conversation.heard.get(n)
     if (before === undefined) {
       this.counts.heard++
 
-      if (n <= talk.last) {
-        this.faults.push(`${what} came after ${talk.last}`)
+      if (n <= conversation.last) {
+        this.faults.push(`${what} came after ${conversation.last}`)
       }
 
-      talk.last = Math.max(talk.last, n)
+      conversation.last = Math.max(conversation.last, n)
     } else {
-      this.#again(talk, before, life, said, `${what} and earlier in run ${before.life},`)
+      this.#checkDuplicate(
+        conversation,
+        before,
+        life,
+        event,
+        `${what} and earlier in run ${before.life},`,
+      )
       if (before.handledAtMs !== undefined) {
-        this.#againThoughHandled(person, before.life, before.handledAtMs)
+        this.#countHandledDuplicate(person, before.life, before.handledAtMs)
       }
     }
 
-    const last = talk.lastIn.get(life) ?? -1
+    const last = conversation.lastIn.get(life) ?? -1
     if (n <= last) {
       this.faults.push(`${what} came after ${last} in the same run`)
     }
 
-    talk.lastIn.set(life, n)
-    talk.heard.set(n, { life, handledAtMs: undefined })
+    conversation.lastIn.set(life, n)
+    conversation.heard.set(n, { life, handledAtMs: undefined })
   }
 
-  #again(
+  #checkDuplicate(
     { lastIn, read }: Conversation,
-    before: Heard,
+    before: Reception,
     life: number,
     { n, id }: { readonly n: number; readonly id: string },
     what: string,
@@ -172,7 +178,7 @@ export class MailRecord {
     }
   }
 
-  #againThoughHandled(person: string, life: number, handledAtMs: number): void {
+  #countHandledDuplicate(person: string, life: number, handledAtMs: number): void {
     this.counts.againThoughHandled++
     const endMs = this.#endsMs.get(person)?.[life] ?? 0
     this.counts.longestToNoteMs = Math.max(this.counts.longestToNoteMs, endMs - handledAtMs)

@@ -13,7 +13,7 @@ import { connect } from '../../support/relay-client.ts'
 import { reportOf } from '../../support/report.ts'
 import { CROWDED, sleep } from '../traffic/transport.ts'
 
-export interface EdgeTerms {
+export interface EdgeKillOptions {
   readonly clients: number
   readonly kills: number
   readonly print?: (line: string) => void
@@ -53,7 +53,7 @@ interface Sent {
   readonly name: string
 }
 
-export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms) {
+export async function killEdges({ clients, kills, print = () => {} }: EdgeKillOptions) {
   const first = await LocalEdge.start({ vars: CROWDED })
 
   // Edges share nothing, not even secrets.
@@ -64,7 +64,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   const people = await arrive([first.url, second.url], clients, directory)
   print(`${clients} clients are exchanging messages in ${Math.ceil(clients / PER_ROOM)} rooms`)
 
-  const talk = new Talk(people)
+  const talk = new Conversations(people)
   const expectMail = async (when: string) => {
     if (!(await talk.confirmsMail())) {
       faults.push(`not all clients could send mail ${when}`)
@@ -146,7 +146,7 @@ async function countLate(
   return isInTime ? 0 : people.filter((person) => !isDone(person)).length
 }
 
-function summarize(talk: Talk, backMs: readonly number[], returnMs: readonly number[]) {
+function summarize(talk: Conversations, backMs: readonly number[], returnMs: readonly number[]) {
   const sorted = backMs.toSorted((one, other) => one - other)
   const percentile = (share: number) =>
     Math.round(sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0)
@@ -162,7 +162,7 @@ function summarize(talk: Talk, backMs: readonly number[], returnMs: readonly num
   }
 }
 
-class Talk {
+class Conversations {
   byLink = 0
   byMailbox = 0
   failed = 0

@@ -12,11 +12,11 @@ import { logStreams } from '../../support/child-output.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'
-import type { PersonSays } from '../support/person.ts'
+import type { PersonEvent } from '../support/person.ts'
 import { CROWDED, sleep } from '../traffic/transport.ts'
 import { MailRecord } from './delivery-record.ts'
 
-export interface PeopleTerms {
+export interface ClientKillOptions {
   readonly kills: number
   /** The probability that a kill targets the edge. Half of those kills also kill a client. */
   readonly edgeShare: number
@@ -92,7 +92,7 @@ class Person {
       return
     }
 
-    const said = JSON.parse(line) as PersonSays
+    const said = JSON.parse(line) as PersonEvent
     if (said.kind === 'status') {
       this.status = said
     } else {
@@ -115,7 +115,7 @@ async function until(isSo: () => boolean, mostMs: number): Promise<void> {
   }
 }
 
-export async function killPeople({ kills, edgeShare, cutShare, seed, print }: PeopleTerms) {
+export async function killPeople({ kills, edgeShare, cutShare, seed, print }: ClientKillOptions) {
   const random = seeded(seed)
   const directory = mkdtempSync(join(tmpdir(), 'waypost-people-'))
   const edge = await LocalEdge.start({ vars: CROWDED })

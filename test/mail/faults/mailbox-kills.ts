@@ -10,7 +10,7 @@ import { Traffic } from '../traffic/traffic.ts'
 import { CROWDED, overNetwork, sleep } from '../traffic/transport.ts'
 import { readMailboxFiles } from './mailbox-files.ts'
 
-export interface KillTerms {
+export interface MailboxKillOptions {
   readonly kills: number
   /** Number of times between two kills that all connections are cut in the middle of a frame. */
   readonly cutsPerKill: number
@@ -55,7 +55,7 @@ export async function killAgainAndAgain({
   cutsPerKill,
   seed,
   print,
-}: KillTerms): Promise<KillReport> {
+}: MailboxKillOptions): Promise<KillReport> {
   const random = seeded(seed)
   const edge = await LocalEdge.start({ vars: CROWDED })
   const proxy = await FlakyProxy.before(edge.port)
@@ -134,7 +134,7 @@ export async function killAgainAndAgain({
 
 /** `left` has the ids of the envelopes that are still on disk. */
 function checkFinalState(ledger: Ledger, metrics: Stats, left: readonly string[]): void {
-  for (const fault of faultsOf(metrics, ledger, left.length)) {
+  for (const fault of findFaults(metrics, ledger, left.length)) {
     ledger.fault(fault)
   }
 
@@ -170,7 +170,7 @@ async function statsOf(url: string): Promise<Stats> {
  * Compares the statistics with the ledger. An envelope that is stored again after its deletion
  * counts twice.
  */
-function faultsOf(
+function findFaults(
   { mailboxes, total }: Stats,
   { envelopes, counts }: Ledger,
   left: number,

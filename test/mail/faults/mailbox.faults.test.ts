@@ -3,12 +3,12 @@
 // acknowledged envelopes must not be redelivered.
 
 import { expect, it } from 'vitest'
-import { type KillTerms, killAgainAndAgain } from './mailbox-kills.ts'
+import { killAgainAndAgain, type MailboxKillOptions } from './mailbox-kills.ts'
 
 // Each test takes ten seconds, and several times as long on a busy machine.
 const timeout = 240_000
 
-async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
+async function survives(terms: Omit<MailboxKillOptions, 'seed'>): Promise<void> {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killAgainAndAgain({ ...terms, seed })
   console.log(`mailboxes (seed ${seed}): ${JSON.stringify(counts)}`)

@@ -8,10 +8,10 @@ import {
   MAILBOX_ACKED_IDS_MAX,
   MAILBOX_HELD_WINDOWS,
 } from '../../../protocol/mail/mailbox-client.ts'
-import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
+import { envelopeFrame, idOf, MailboxScenario, READY } from './fake-mailbox.ts'
 
-const ownerSocket = () => new Scene().starts().isReady()
-const reopened = (scene: Scene) => {
+const ownerSocket = () => new MailboxScenario().starts().isReady()
+const reopened = (scene: MailboxScenario) => {
   scene.closes()
 
   while (scene.machine.state === 'waiting') {
@@ -21,7 +21,7 @@ const reopened = (scene: Scene) => {
   return scene.isReady()
 }
 const upTo = (count: number, from = 1) => Array.from({ length: count }, (_, i) => from + i)
-const dropped = (scene: Scene, reason: string) =>
+const dropped = (scene: MailboxScenario, reason: string) =>
   scene.events.filter((each) => each === `drop ${reason}`).length
 
 describe('a mailbox client that receives envelopes', () => {
@@ -140,7 +140,7 @@ describe('a mailbox client that is flooded with envelopes', () => {
   const window = { envelopes: 4, bytes: 1_000 }
   const most = window.envelopes * MAILBOX_HELD_WINDOWS
   const small = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(10) })
-  const narrow = () => new Scene({ window }).starts().isReady()
+  const narrow = () => new MailboxScenario({ window }).starts().isReady()
 
   it('drops and counts envelopes above its limit', () => {
     const scene = narrow().says(...upTo(100).map(small))

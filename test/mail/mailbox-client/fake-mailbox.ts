@@ -1,4 +1,4 @@
-// Connects a mailbox client to a scripted mailbox that can send any frame. `Scene` also checks the
+// Connects a mailbox client to a scripted mailbox that can send any frame. `MailboxScenario` also checks the
 // client's invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -45,7 +45,7 @@ export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {
   }
 }
 
-export class Scene extends SocketScenario<
+export class MailboxScenario extends SocketScenario<
   MailboxClientMachine,
   MailboxClientInput,
   MailboxClientEffect
@@ -120,20 +120,20 @@ export class Scene extends SocketScenario<
         return this.#said(effect.socket, effect.message)
       case 'ready':
         this.#ready = true
-        return this.#tell(`ready ${effect.stored} ${effect.oneTimeLeft}`)
+        return this.#record(`ready ${effect.stored} ${effect.oneTimeLeft}`)
       case 'envelopes':
         return this.#given(effect.envelopes)
       case 'prekeysLeft':
-        return this.#tell(`prekeysLeft ${effect.left}`)
+        return this.#record(`prekeysLeft ${effect.left}`)
       case 'drop':
-        return this.#tell(`drop ${effect.reason}`)
+        return this.#record(`drop ${effect.reason}`)
       case 'ended':
         this.#ended = true
-        return this.#tell(`ended ${effect.reason}`)
+        return this.#record(`ended ${effect.reason}`)
     }
   }
 
-  #tell(what: string): void {
+  #record(what: string): void {
     this.events.push(what)
   }
 

@@ -19,15 +19,15 @@ import {
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import { DEFAULT_WINDOW, MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
-import { envelopeFrame, READY, Scene } from './fake-mailbox.ts'
+import { envelopeFrame, MailboxScenario, READY } from './fake-mailbox.ts'
 
-const ownerSocket = () => new Scene().starts().isReady()
+const ownerSocket = () => new MailboxScenario().starts().isReady()
 const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
 const HOUR_MS = 3_600_000
 
 describe('a mailbox socket that is opening', () => {
   it('announces its receive window, and counts as open once the mailbox sends `ready`', () => {
-    const scene = new Scene().starts()
+    const scene = new MailboxScenario().starts()
     expect(scene.hello).toEqual({
       kind: 'hello',
       version: 1,
@@ -41,14 +41,16 @@ describe('a mailbox socket that is opening', () => {
   })
 
   it('announces a custom receive window if one is configured', () => {
-    expect(new Scene({ window: { envelopes: 1, bytes: 5_000 } }).starts().hello).toMatchObject({
+    expect(
+      new MailboxScenario({ window: { envelopes: 1, bytes: 5_000 } }).starts().hello,
+    ).toMatchObject({
       envelopes: 1,
       bytes: 5_000,
     })
   })
 
   it('keeps reconnecting if the mailbox does not send `ready` in time', () => {
-    const scene = new Scene().starts().after(JOIN_TIMEOUT_MS - 1)
+    const scene = new MailboxScenario().starts().after(JOIN_TIMEOUT_MS - 1)
     expect(scene.closed).toEqual([])
     scene.after(1 + RECONNECT_BASE_MS)
     expect([scene.closed, scene.opened]).toEqual([[1], [1, 2]])
@@ -70,7 +72,7 @@ describe('a mailbox socket that the edge refuses', () => {
     'pass-foreign',
     'pass-malformed',
   ] as const)('does not reconnect after the refusal %s', (refusal) => {
-    for (const scene of [new Scene().starts(), ownerSocket()]) {
+    for (const scene of [new MailboxScenario().starts(), ownerSocket()]) {
       scene.closes(codeOf(refusal))
       expect([scene.events.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
       expect(scene.machine.wakeAtMs).toBeUndefined()
@@ -97,7 +99,7 @@ describe('a mailbox socket that the edge refuses', () => {
   )
 
   it('reconnects with exponential backoff and jitter', () => {
-    const scene = new Scene({ random: () => 0.999_999 }).starts()
+    const scene = new MailboxScenario({ random: () => 0.999_999 }).starts()
     for (let i = 0; i < 5; i++) {
       scene.isReady().closes(codeOf('internal'))
       while (scene.machine.state === 'waiting') {
@@ -164,12 +166,12 @@ describe('an open mailbox socket', () => {
 
   it('can be closed in any state, and leaves no timer', () => {
     const waiting = ownerSocket().closes()
-    const admitting = new Scene()
+    const admitting = new MailboxScenario()
     admitting.passes = 'awaited'
 
     for (const scene of [
-      new Scene(),
-      new Scene().starts(),
+      new MailboxScenario(),
+      new MailboxScenario().starts(),
       ownerSocket(),
       waiting,
       admitting.starts(),
@@ -214,7 +216,7 @@ describe('a mailbox client that receives messages', () => {
   it.each([envelopeFrame(1), { kind: 'prekeysLeft', left: 1 } as const])(
     'drops and counts a frame that arrives before `ready`: $kind',
     (frame) => {
-      const scene = new Scene().starts().says(frame)
+      const scene = new MailboxScenario().starts().says(frame)
       expect([scene.events, scene.handed, scene.machine.state]).toEqual([
         ['drop unexpected'],
         [],
@@ -241,7 +243,7 @@ describe('a mailbox client that receives messages', () => {
     ['ready, cut short', encodeMail(READY).subarray(0, 5)],
   ])('counts a malformed message (%s)', (_, bytes) => {
     expect(ownerSocket().sends(bytes).events.at(-1)).toBe('drop malformed')
-    expect(new Scene().starts().sends(bytes).machine.state).toBe('connecting')
+    expect(new MailboxScenario().starts().sends(bytes).machine.state).toBe('connecting')
   })
 
   it('drops and counts a message above the size limit', () => {
@@ -253,7 +255,9 @@ describe('a mailbox client that receives messages', () => {
   })
 
   it('accepts `ready` and envelopes in one message', () => {
-    const scene = new Scene().starts().saysTogether(READY, envelopeFrame(1), envelopeFrame(2))
+    const scene = new MailboxScenario()
+      .starts()
+      .saysTogether(READY, envelopeFrame(1), envelopeFrame(2))
     expect([scene.events, scene.handed]).toEqual([['ready 3 50'], [[1, 2]]])
   })
 })

@@ -13,11 +13,11 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
-import { Scene } from './fake-mailbox.ts'
+import { MailboxScenario } from './fake-mailbox.ts'
 
 const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
 const awaiting = () => {
-  const scene = new Scene()
+  const scene = new MailboxScenario()
   scene.passes = 'awaited'
   return scene.starts()
 }
@@ -45,7 +45,7 @@ describe('the pass of a mailbox client', () => {
   it.each(['pass-expired', 'pass-forged'] as const)(
     'is replaced after the refusal %s',
     (refusal) => {
-      const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
+      const scene = new MailboxScenario().starts().closes(codeOf(refusal)).after(1_000)
       expect(scene.events).toEqual(['passRefused pass 1'])
       expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
     },
@@ -55,7 +55,7 @@ describe('the pass of a mailbox client', () => {
     ['end a client that never connected', false, 'ended'],
     ['do not end a client that the edge accepted before', true, 'connecting'],
   ])('may be refused repeatedly, and these refusals %s', (_, wasReady, state) => {
-    const scene = new Scene().starts()
+    const scene = new MailboxScenario().starts()
     const refused = () => {
       scene.closes(codeOf('pass-forged'))
       while (scene.machine.state === 'waiting') {
@@ -85,7 +85,7 @@ describe('the pass of a mailbox client', () => {
 
 describe('a mailbox pass', () => {
   const renewing = () => {
-    const scene = new Scene()
+    const scene = new MailboxScenario()
     scene.renewAtMs = START_MS + 60_000
     return scene.starts().isReady()
   }

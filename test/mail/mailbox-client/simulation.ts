@@ -29,15 +29,18 @@ import { MailboxClientMachine } from './host.ts'
 export const WINDOW = { envelopes: 3, bytes: 20_000 }
 const TTL_MS = 30 * 86_400_000
 
-type ToHome = { readonly bytes: Uint8Array } | { readonly text: string } | { readonly code: number }
+type ToClient =
+  | { readonly bytes: Uint8Array }
+  | { readonly text: string }
+  | { readonly code: number }
 type ToMailbox =
   | { readonly hello: HelloFrame }
   | { readonly bytes: Uint8Array }
   | { readonly gone: true }
 
-interface Line {
+interface Connection {
   readonly socket: number
-  readonly toHome: ToHome[]
+  readonly toClient: ToClient[]
   readonly toMailbox: ToMailbox[]
   /** If true, all messages on this connection are lost, and neither end notices. */
   silent: boolean
@@ -88,9 +91,9 @@ export class World {
   sockets = 0
   #lives = 1
   #puts = 0
-  #lines: Line[] = []
+  #connections: Connection[] = []
   /** The connection that the mailbox pushes to. */
-  #owner: Line | undefined
+  #owner: Connection | undefined
 
   constructor(random: () => number) {
     this.ownerSocket = new MailboxClientMachine({ random, window: WINDOW })
@@ -102,15 +105,15 @@ export class World {
     return [...this.store.heads()].map(({ id }) => numberOf(id))
   }
 
-  get #line(): Line | undefined {
-    return this.#lines.find(({ socket }) => socket === this.sockets)
+  get #connection(): Connection | undefined {
+    return this.#connections.find(({ socket }) => socket === this.sockets)
   }
 
   put(priority: Priority, envelopeBytes: number): void {
     const number = ++this.#puts
     const [id, envelope] = [idOf(number), new Uint8Array(envelopeBytes).fill(number)]
     const put = { id, sender: 'contact', priority, ttlMs: TTL_MS, envelope } as const
-    this.#tell({ kind: 'put', put })
+    this.#dispatchToMailbox({ kind: 'put', put })
   }
 
   takes(count: number, from: number): void {
@@ -124,19 +127,19 @@ export class World {
 
   arrive(count: number): void {
     for (let i = 0; i < count; i++) {
-      for (const line of [...this.#lines]) {
-        if (line.silent) {
+      for (const connection of [...this.#connections]) {
+        if (connection.silent) {
           continue
         }
 
-        const said = line.toMailbox.shift()
-        if (said !== undefined) {
-          this.#heard(line, said)
+        const message = connection.toMailbox.shift()
+        if (message !== undefined) {
+          this.#onMailboxMessage(connection, message)
         }
 
-        const events = line.toHome.shift()
+        const events = connection.toClient.shift()
         if (events !== undefined) {
-          this.#reached(line, events)
+          this.#onClientMessage(connection, events)
         }
       }
     }
@@ -144,18 +147,18 @@ export class World {
 
   /** Breaks the connection. Both ends notice, and messages in flight are lost. */
   cut(): void {
-    const line = this.#line
-    if (line === undefined) {
+    const connection = this.#connection
+    if (connection === undefined) {
       return
     }
 
-    this.#end(line)
-    this.dispatch({ kind: 'socketClosed', socket: line.socket, code: 1006 })
+    this.#end(connection)
+    this.dispatch({ kind: 'socketClosed', socket: connection.socket, code: 1006 })
   }
 
   silence(): void {
-    if (this.#line !== undefined) {
-      this.#line.silent = true
+    if (this.#connection !== undefined) {
+      this.#connection.silent = true
     }
   }
 
@@ -168,11 +171,11 @@ export class World {
     }
 
     if (socketsSurvive) {
-      return this.#tell({ kind: 'resumed', state: this.#owner.state })
+      return this.#dispatchToMailbox({ kind: 'resumed', state: this.#owner.state })
     }
 
     const { socket } = this.#owner
-    this.#lines = this.#lines.filter((line) => line !== this.#owner)
+    this.#connections = this.#connections.filter((connection) => connection !== this.#owner)
     this.#owner = undefined
     this.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + REFUSAL.internal })
   }
@@ -211,7 +214,7 @@ export class World {
     }
 
     if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
-      this.#tell({ kind: 'wake' })
+      this.#dispatchToMailbox({ kind: 'wake' })
     }
   }
 
@@ -223,9 +226,9 @@ export class World {
       case 'openSocket': {
         const { socket, hello } = effect
         this.sockets = socket
-        this.#lines.push({
+        this.#connections.push({
           socket,
-          toHome: [],
+          toClient: [],
           toMailbox: [{ hello }],
           silent: false,
           state: new Uint8Array(),
@@ -234,15 +237,15 @@ export class World {
       }
 
       case 'closeSocket':
-        this.#line?.toMailbox.push({ gone: true })
+        this.#connection?.toMailbox.push({ gone: true })
         return
 
       case 'sendText':
-        this.#line?.toHome.push({ text: 'pong' })
+        this.#connection?.toClient.push({ text: 'pong' })
         return
 
       case 'sendMessage':
-        this.#line?.toMailbox.push({ bytes: effect.message })
+        this.#connection?.toMailbox.push({ bytes: effect.message })
         return
 
       case 'envelopes':
@@ -267,7 +270,7 @@ export class World {
     }
   }
 
-  #tell(input: MailboxInput): void {
+  #dispatchToMailbox(input: MailboxInput): void {
     for (const effect of this.mailbox.receive(input, this.nowMs)) {
       this.#mailboxDoes(effect)
     }
@@ -292,7 +295,7 @@ export class World {
           envelope,
         })
 
-        this.#owner?.toHome.push({ bytes })
+        this.#owner?.toClient.push({ bytes })
         return
       }
 
@@ -304,15 +307,15 @@ export class World {
     }
   }
 
-  #heard(line: Line, said: ToMailbox): void {
-    if ('gone' in said) {
-      return this.#end(line)
+  #onMailboxMessage(connection: Connection, message: ToMailbox): void {
+    if ('gone' in message) {
+      return this.#end(connection)
     }
 
-    if ('hello' in said) {
-      const { envelopes, bytes, cursor } = said.hello
-      this.#owner?.toHome.push({ code: CLOSE_CODE_BASE + REFUSAL.superseded })
-      this.#owner = line
+    if ('hello' in message) {
+      const { envelopes, bytes, cursor } = message.hello
+      this.#owner?.toClient.push({ code: CLOSE_CODE_BASE + REFUSAL.superseded })
+      this.#owner = connection
 
       const ready = encodeMail({
         kind: 'ready',
@@ -322,25 +325,25 @@ export class World {
         oneTimeLeft: 0,
       })
 
-      line.toHome.push({ bytes: ready })
-      return this.#tell({
+      connection.toClient.push({ bytes: ready })
+      return this.#dispatchToMailbox({
         kind: 'hello',
         window: { envelopes, bytes },
         cursor: cursor.length > 0 ? cursor : undefined,
       })
     }
 
-    const frame = decodeMail(said.bytes)
+    const frame = decodeMail(message.bytes)
     if (frame.kind !== 'ack') {
       throw new Error(`expected an ack frame, but the owner sent ${frame.kind}`)
     }
 
-    if (line === this.#owner) {
-      this.#tell({ kind: 'ack', ids: frame.ids })
+    if (connection === this.#owner) {
+      this.#dispatchToMailbox({ kind: 'ack', ids: frame.ids })
     }
   }
 
-  #reached({ socket }: Line, events: ToHome): void {
+  #onClientMessage({ socket }: Connection, events: ToClient): void {
     if ('bytes' in events) {
       this.dispatch({ kind: 'socketMessage', socket, bytes: events.bytes })
     } else if ('text' in events) {
@@ -350,14 +353,14 @@ export class World {
     }
   }
 
-  #end(line: Line): void {
-    this.#lines = this.#lines.filter((each) => each !== line)
+  #end(connection: Connection): void {
+    this.#connections = this.#connections.filter((each) => each !== connection)
 
-    if (line !== this.#owner) {
+    if (connection !== this.#owner) {
       return
     }
 
     this.#owner = undefined
-    this.#tell({ kind: 'ownerLeft' })
+    this.#dispatchToMailbox({ kind: 'ownerLeft' })
   }
 }

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import {
   coveredHead,
   HEAD_BYTES,
-  type Split,
+  type SplitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAILBOX_FREE_DRAWS,
@@ -17,7 +17,7 @@ import { MemoryOwnerStore } from './memory-store.ts'
  * Returns an unsigned publication, which is enough because the dispenser does not verify
  * signatures.
  */
-function publicationOf(count: number, signedPrekey = 1): Split {
+function publicationOf(count: number, signedPrekey = 1): SplitPublication {
   const publicKey = new Uint8Array(1_216).fill(signedPrekey)
   const head = new Uint8Array(HEAD_BYTES)
   head.set(coveredHead({ count, madeHour: 0, endHour: 1, publicKey, root: new Uint8Array(32) }))

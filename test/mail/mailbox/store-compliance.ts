@@ -336,7 +336,7 @@ const REFUSED: Readonly<Record<string, StoredEnvelope>> = {
   'a seq that is already stored': storedEnvelopeOf(1, { id: storedEnvelopeOf(2).id }),
 }
 
-function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
+function expectNothingStored(refused: StoredEnvelope, stores: Stores): void {
   insertAll(stores.envelopes, [storedEnvelopeOf(1)])
   expect(() => stores.envelopes.insert(refused)).toThrow()
 
@@ -367,7 +367,7 @@ export function storeCompliance(name: string, inStores: InStores, { guardsIds = 
       }
 
       it(`refuses ${what}, and stores nothing from that insert`, () =>
-        inStores((stores) => keepsNothingOf(envelopes, stores)))
+        inStores((stores) => expectNothingStored(envelopes, stores)))
     }
   })
 

@@ -17,7 +17,7 @@ import { nativeHash, nativeSignatures } from '../../../protocol/core/crypto/webc
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SIGN_PREKEYS } from '../../../protocol/mail/crypto/labels.ts'
-import { leafOf, treeOf } from '../../../protocol/mail/crypto/merkle-tree.ts'
+import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
 import {
   coveredHead,
   signedHead,
@@ -118,9 +118,9 @@ export async function publicationOf({ key, id }: MailOwner, count: number): Prom
     id: random(8),
     publicKey: random(SIZES.kemPublicKey),
   }))
-  const tree = await treeOf(
+  const tree = await buildTree(
     hash,
-    await Promise.all(oneTime.map((one) => leafOf(hash, one.id, one.publicKey))),
+    await Promise.all(oneTime.map((one) => hashLeaf(hash, one.id, one.publicKey))),
   )
   const hour = Math.floor(Date.now() / HOUR_MS)
   const terms = { count, madeHour: hour, endHour: hour + 24, publicKey: random(SIZES.kemPublicKey) }

@@ -7,7 +7,7 @@ import { writeSync } from 'node:fs'
 import { connect } from '../../support/relay-client.ts'
 import { reportOf } from '../../support/report.ts'
 
-export type PersonSays =
+export type PersonEvent =
   | { readonly kind: 'open'; readonly id: string }
   | {
       readonly kind: 'sending' | 'failed'
@@ -37,9 +37,9 @@ const HANDLING_MS = 25
 const STATUS_MS = 100
 
 const [url = '', directory = '', name = '', peers = '{}'] = process.argv.slice(2)
-const say = (what: PersonSays) => writeSync(1, `${JSON.stringify(what)}\n`)
-const pause = (most: number) =>
-  new Promise<void>((resolve) => setTimeout(resolve, Math.random() * most))
+const print = (what: PersonEvent) => writeSync(1, `${JSON.stringify(what)}\n`)
+const pause = (maxMs: number) =>
+  new Promise<void>((resolve) => setTimeout(resolve, Math.random() * maxMs))
 
 /** Most messages are short. Some fill an envelope, and some need several. */
 function padding(): string {
@@ -48,12 +48,12 @@ function padding(): string {
   return 'x'.repeat(characters)
 }
 
-let going = true
+let isRunning = true
 process.stdin.once('data', () => {
-  going = false
+  isRunning = false
 })
 
-async function toEdge() {
+async function connectWithRetry() {
   for (;;) {
     try {
       return await connect(url, { identity: name, directory })
@@ -63,35 +63,35 @@ async function toEdge() {
   }
 }
 
-const waypost = await toEdge()
+const waypost = await connectWithRetry()
 
 const mail = waypost.channel<{ readonly n: number; readonly padding: string }>('mail')
 
 mail.on('message', async ({ n }, { from, id }) => {
   const message = { peer: from.id, n, id }
-  say({ kind: 'heard', ...message, atMs: Date.now() })
+  print({ kind: 'heard', ...message, atMs: Date.now() })
   await pause(HANDLING_MS)
-  say({ kind: 'handled', ...message, atMs: Date.now() })
+  print({ kind: 'handled', ...message, atMs: Date.now() })
 })
 mail.on('receipt', ({ to: peer = '', id, state }) => {
   if (state === 'read') {
-    say({ kind: 'read', peer, id })
+    print({ kind: 'read', peer, id })
   }
 
   if (state === 'failed') {
-    say({ kind: 'failed', peer, n: -1 })
+    print({ kind: 'failed', peer, n: -1 })
   }
 })
 
 async function count(peer: string, from: number): Promise<void> {
-  for (let n = from; going; n++) {
-    say({ kind: 'sending', peer, n })
+  for (let n = from; isRunning; n++) {
+    print({ kind: 'sending', peer, n })
 
     try {
       const { id, via } = await mail.send({ n, padding: padding() }, { to: peer })
-      say({ kind: 'sent', peer, n, id, via })
+      print({ kind: 'sent', peer, n, id, via })
     } catch (error) {
-      say({ kind: 'failed', peer, n, code: String(error) })
+      print({ kind: 'failed', peer, n, code: String(error) })
     }
 
     await pause(PAUSE_MS)
@@ -110,9 +110,9 @@ setInterval(() => {
   }
 
   if (!opened && status.state === 'open') {
-    say({ kind: 'open', id: waypost.id })
+    print({ kind: 'open', id: waypost.id })
   }
 
   opened ||= status.state === 'open'
-  say({ kind: 'status', outbox: status.outbox, inbox: status.inbox })
+  print({ kind: 'status', outbox: status.outbox, inbox: status.inbox })
 }, STATUS_MS)

@@ -9,12 +9,12 @@ import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../proto
 import { passFor } from '../../support/passes.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { incarnationOf, type Ledger, type Reading, type Tracked } from './ledger.ts'
-import { heardIn, sleep, type Transport, type Wire } from './transport.ts'
+import { decodeFrames, sleep, type Transport, type Wire } from './transport.ts'
 
-export interface OwnerTerms {
+export interface OwnerOptions {
   readonly number: number
   readonly owner: MailOwner
-  readonly way: Transport
+  readonly transport: Transport
   readonly ledger: Ledger
   readonly random: () => number
 }
@@ -28,9 +28,9 @@ export interface Reader {
 const AGAIN_MS = 30
 const TAKE_MS_MAX = 60
 /** Maximum time that an owner stays connected before it reconnects. */
-const STAY_MS_MAX = 3_000
-const AWAY_MS_MAX = 800
-const LOT_MAX = 64
+const ONLINE_MS_MAX = 3_000
+const OFFLINE_MS_MAX = 800
+const BATCH_MAX = 64
 /** An owner's rate limit allows five pass requests per second. */
 const PROBE_EVERY_MS = 300
 const WINDOW_ENVELOPES_MIN = 16
@@ -64,14 +64,14 @@ class Unconfirmed {
 }
 
 abstract class Base implements Reader {
-  protected readonly terms: OwnerTerms
+  protected readonly options: OwnerOptions
   protected readonly untaken = new Unconfirmed()
   protected going = true
   protected hurries = false
   #ended: Promise<void> | undefined
 
-  constructor(terms: OwnerTerms) {
-    this.terms = terms
+  constructor(options: OwnerOptions) {
+    this.options = options
   }
 
   begin(): this {
@@ -91,19 +91,19 @@ abstract class Base implements Reader {
   protected abstract live(): Promise<void>
 
   protected path(rest = ''): string {
-    const { text, network } = this.terms.owner
+    const { text, network } = this.options.owner
     return `/v1/mailboxes/${text}${rest}?network=${network}`
   }
 
   protected pass(): Promise<string> {
-    const { id, network } = this.terms.owner
+    const { id, network } = this.options.owner
     return passFor(id, { network })
   }
 
   /** Returns the ids to acknowledge now: usually all, and sometimes a few. */
   protected batch(): string[] {
-    const { random } = this.terms
-    const most = this.hurries || random() < 0.7 ? LOT_MAX : 1 + Math.floor(random() * 8)
+    const { random } = this.options
+    const most = this.hurries || random() < 0.7 ? BATCH_MAX : 1 + Math.floor(random() * 8)
     return this.untaken.batch(most, random() < 0.5)
   }
 }
@@ -162,7 +162,7 @@ export class HomeOwner extends Base {
   }
 
   async #comeHome(): Promise<OwnerSocket | undefined> {
-    const { ledger, way, random } = this.terms
+    const { ledger, transport, random } = this.options
     const resumes = random() < 0.7 ? this.#cursor : undefined
     const ownerSocket = new OwnerSocket(ledger.run, resumes?.reading)
     const envelopes = WINDOW_ENVELOPES_MIN + Math.floor(random() * 100)
@@ -171,14 +171,14 @@ export class HomeOwner extends Base {
     const receiving = {
       message: (bytes: Uint8Array) => {
         if (ownerSocket.open) {
-          this.#hear(ownerSocket, bytes)
+          this.#onMessage(ownerSocket, bytes)
         }
       },
       closed: () => this.#left(ownerSocket),
     }
 
     try {
-      ownerSocket.wire = await way.open(
+      ownerSocket.wire = await transport.open(
         this.path(),
         mailSubprotocols(hello, await this.pass()),
         receiving,
@@ -191,8 +191,8 @@ export class HomeOwner extends Base {
   }
 
   async #stay(ownerSocket: OwnerSocket): Promise<void> {
-    const { random } = this.terms
-    const leaveAtMs = performance.now() + random() * STAY_MS_MAX
+    const { random } = this.options
+    const leaveAtMs = performance.now() + random() * ONLINE_MS_MAX
 
     while (ownerSocket.open && this.going) {
       await sleep(random() * TAKE_MS_MAX)
@@ -217,14 +217,14 @@ export class HomeOwner extends Base {
    * restarted, their sequence numbers may be lower than the one in the owner's cursor.
    */
   async #stayAway(): Promise<void> {
-    const { random } = this.terms
+    const { random } = this.options
     if (!this.hurries && random() < 0.5) {
-      await sleep(random() * AWAY_MS_MAX)
+      await sleep(random() * OFFLINE_MS_MAX)
     }
   }
 
-  #hear(ownerSocket: OwnerSocket, message: Uint8Array): void {
-    for (const frame of heardIn(message)) {
+  #onMessage(ownerSocket: OwnerSocket, message: Uint8Array): void {
+    for (const frame of decodeFrames(message)) {
       if (frame.kind === 'envelope') {
         this.#receiveEnvelope(ownerSocket, frame)
       }
@@ -234,13 +234,13 @@ export class HomeOwner extends Base {
       }
 
       if (frame.kind === 'refusal') {
-        this.terms.ledger.fault(`owner ${this.terms.number} was refused: ${frame.code}`)
+        this.options.ledger.fault(`owner ${this.options.number} was refused: ${frame.code}`)
       }
     }
   }
 
   #receiveEnvelope(ownerSocket: OwnerSocket, frame: EnvelopeFrame): void {
-    const { ledger, number } = this.terms
+    const { ledger, number } = this.options
     const incarnation = incarnationOf(frame.cursor)
 
     // If the cursor came from another run of the object, all envelopes are resent. A later restart
@@ -260,7 +260,7 @@ export class HomeOwner extends Base {
    * confirms the earlier deletions.
    */
   #take(ownerSocket: OwnerSocket): void {
-    const { ledger, number } = this.terms
+    const { ledger, number } = this.options
     const ids = this.batch()
     ledger.ack(ids, ownerSocket.run)
     ownerSocket.unprobed.push(...ids)
@@ -286,7 +286,7 @@ export class HomeOwner extends Base {
       return
     }
 
-    const { ledger } = this.terms
+    const { ledger } = this.options
     ledger.taken(batch.ids)
 
     const underWay = ownerSocket.batches.reduce(
@@ -333,7 +333,7 @@ export class PageOwner extends Base {
   #reading: Reading = { incarnation: undefined, seen: new Set() }
 
   protected async live(): Promise<void> {
-    const { random } = this.terms
+    const { random } = this.options
     while (this.going) {
       await sleep(random() * TAKE_MS_MAX)
 
@@ -348,13 +348,13 @@ export class PageOwner extends Base {
   }
 
   async #page(): Promise<void> {
-    const { ledger, way, number, random } = this.terms
+    const { ledger, transport, number, random } = this.options
     const due = ledger.due(number)
     const limit = `&limit=${1 + Math.floor(random() * 60)}`
     const query = this.#cursor === undefined ? limit : `${limit}&cursor=${this.#cursor}`
     const headers = { Authorization: `Bearer ${await this.pass()}` }
-    const response = await way
-      .ask(this.path('/messages') + query, { method: 'GET', headers })
+    const response = await transport
+      .request(this.path('/messages') + query, { method: 'GET', headers })
       .catch(() => undefined)
     if (response === undefined || response.status >= 429) {
       return sleep(AGAIN_MS)
@@ -384,7 +384,7 @@ export class PageOwner extends Base {
   }
 
   async #take(): Promise<void> {
-    const { ledger, way } = this.terms
+    const { ledger, transport } = this.options
     const batch = this.batch()
     if (batch.length === 0) {
       return
@@ -393,7 +393,9 @@ export class PageOwner extends Base {
     ledger.ack(batch, ledger.run)
     const headers = { Authorization: `Bearer ${await this.pass()}` }
     const path = this.path(`/messages/${batch.join(',')}`)
-    const response = await way.ask(path, { method: 'DELETE', headers }).catch(() => undefined)
+    const response = await transport
+      .request(path, { method: 'DELETE', headers })
+      .catch(() => undefined)
     if (response?.status === 200) {
       return ledger.taken(batch)
     }

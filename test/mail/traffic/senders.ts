@@ -18,14 +18,14 @@ type Answer =
   | { readonly againInMs: number }
   | { readonly refused: string }
 
-interface Putting {
+interface PutTransport {
   put(owner: MailOwner, request: PutRequest): Promise<Answer>
 }
 
-export interface SenderTerms {
+export interface SenderOptions {
   readonly number: number
   readonly lines: number
-  readonly way: Transport
+  readonly transport: Transport
   readonly owners: readonly MailOwner[]
   readonly ledger: Ledger
   readonly random: () => number
@@ -41,8 +41,8 @@ const AGAIN_MS = 30
 const AGAIN_MS_MAX = 500
 
 export class Sender {
-  readonly #terms: SenderTerms
-  readonly #putting: Putting
+  readonly #terms: SenderOptions
+  readonly #putting: PutTransport
   readonly #lines: Promise<void>[] = []
   #going = true
   /**
@@ -51,11 +51,11 @@ export class Sender {
    */
   paused = false
 
-  constructor(terms: SenderTerms) {
-    this.#terms = terms
-    this.#putting = overHttp(terms.way)
+  constructor(options: SenderOptions) {
+    this.#terms = options
+    this.#putting = overHttp(options.transport)
 
-    for (let line = 0; line < terms.lines; line++) {
+    for (let line = 0; line < options.lines; line++) {
       this.#lines.push(this.#write(line))
     }
   }
@@ -151,15 +151,15 @@ export class Sender {
 const NOBODY_KNOWS: Answer = { againInMs: 0 }
 const NOT_NOW = ['rate-limited', 'over-quota', 'internal']
 
-const verdictOn = (reason: string, retryAfterMs: number): Answer =>
+const classifyRefusal = (reason: string, retryAfterMs: number): Answer =>
   NOT_NOW.includes(reason) ? { againInMs: retryAfterMs } : { refused: reason }
 
-function overHttp(way: Transport): Putting {
+function overHttp(transport: Transport): PutTransport {
   return {
     async put({ text, network }, request) {
       const what = { method: 'POST', body: encodePutBatch([request]) }
-      const response = await way
-        .ask(`/v1/mailboxes/${text}/messages?network=${network}`, what)
+      const response = await transport
+        .request(`/v1/mailboxes/${text}/messages?network=${network}`, what)
         .catch(() => undefined)
       if (response === undefined) {
         return NOBODY_KNOWS
@@ -178,7 +178,10 @@ function overHttp(way: Transport): Putting {
         return NOBODY_KNOWS
       }
 
-      return verdictOn(body.error?.code ?? `${response.status}`, body.error?.retryAfterMs ?? 0)
+      return classifyRefusal(
+        body.error?.code ?? `${response.status}`,
+        body.error?.retryAfterMs ?? 0,
+      )
     },
   }
 }

@@ -9,8 +9,8 @@ import { HomeOwner, PageOwner, type Reader } from './owners.ts'
 import { Sender } from './senders.ts'
 import { sleep, type Transport } from './transport.ts'
 
-export interface TrafficTerms {
-  readonly way: Transport
+export interface TrafficOptions {
+  readonly transport: Transport
   readonly senders: number
   readonly owners: number
   readonly seed: number
@@ -26,27 +26,35 @@ export class Traffic {
   readonly #senders: readonly Sender[]
   readonly #owners: readonly Reader[]
 
-  private constructor(ledger: Ledger, mailboxes: readonly MailOwner[], terms: TrafficTerms) {
-    const { way, seed, pauseMs } = terms
+  private constructor(ledger: Ledger, mailboxes: readonly MailOwner[], options: TrafficOptions) {
+    const { transport, seed, pauseMs } = options
     this.ledger = ledger
     this.mailboxes = mailboxes
 
     // The last owner reads pages over HTTP instead of using a socket.
     this.#owners = mailboxes.map((owner, number) => {
-      const own = { number, owner, way, ledger, random: seeded(seed + 1_000 + number) }
+      const own = { number, owner, transport, ledger, random: seeded(seed + 1_000 + number) }
       return (number === mailboxes.length - 1 ? new PageOwner(own) : new HomeOwner(own)).begin()
     })
-    this.#senders = Array.from({ length: terms.senders }, (_, number) => {
+    this.#senders = Array.from({ length: options.senders }, (_, number) => {
       const random = seeded(seed + number)
-      return new Sender({ number, lines: LINES, way, owners: mailboxes, ledger, random, pauseMs })
+      return new Sender({
+        number,
+        lines: LINES,
+        transport,
+        owners: mailboxes,
+        ledger,
+        random,
+        pauseMs,
+      })
     })
   }
 
-  static async begin(terms: TrafficTerms): Promise<Traffic> {
-    const mailboxes = await Promise.all(Array.from({ length: terms.owners }, () => newOwner()))
+  static async begin(options: TrafficOptions): Promise<Traffic> {
+    const mailboxes = await Promise.all(Array.from({ length: options.owners }, () => newOwner()))
     for (const owner of mailboxes) {
       const body = JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: true })
-      const response = await terms.way.ask(
+      const response = await options.transport.request(
         `/v1/mailboxes/${owner.text}/access?network=${owner.network}`,
         {
           method: 'PUT',
@@ -63,7 +71,7 @@ export class Traffic {
       }
     }
 
-    return new Traffic(new Ledger(), mailboxes, terms)
+    return new Traffic(new Ledger(), mailboxes, options)
   }
 
   pause(paused: boolean): void {

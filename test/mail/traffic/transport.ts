@@ -31,7 +31,7 @@ export interface Wire {
 
 export interface Transport {
   /** Sends a request, and rejects if there is no response. */
-  ask(path: string, what: TestRequest): Promise<TestResponse>
+  request(path: string, what: TestRequest): Promise<TestResponse>
   /**
    * Opens a socket, and rejects if that fails. `receiving` is called only after the promise
    * resolves, and never after `closed`.
@@ -39,9 +39,9 @@ export interface Transport {
   open(path: string, protocols: readonly string[], receiving: SocketListener): Promise<Wire>
 }
 
-export type Heard = MailFrame | Frame
+export type ReceivedFrame = MailFrame | Frame
 
-export function heardIn(message: Uint8Array): Heard[] {
+export function decodeFrames(message: Uint8Array): ReceivedFrame[] {
   return framesOf(message).map((bytes) =>
     bytes[0] === FRAME.refusal || bytes[0] === FRAME.pass ? decode(bytes) : decodeMail(bytes),
   )
@@ -65,7 +65,7 @@ const SILENT_MS = 10_000
 
 export function overNetwork(url: string): Transport {
   return {
-    async ask(path, { method, headers = {}, body }) {
+    async request(path, { method, headers = {}, body }) {
       const response = await fetch(url + path, {
         method,
         headers,

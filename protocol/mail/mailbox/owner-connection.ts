@@ -1,0 +1,111 @@
+// The mailbox's view of its owner's connection: how far the owner has read, and which envelopes are
+// in flight (pushed, but not yet deleted). A flow control window limits those.
+
+import * as t from '../../core/base/codec.ts'
+import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { POSITION, ReadPosition } from './cursor.ts'
+import { DEFAULT_WINDOW, MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from './limits.ts'
+import type { EnvelopeHead, Window } from './types.ts'
+
+/**
+ * The part of the owner's connection that must survive hibernation. The rest is recomputed from the
+ * stored envelopes.
+ */
+const CONNECTION_STATE = t.record({
+  window: t.record({ envelopes: t.u32, bytes: t.u32 }),
+  position: POSITION,
+})
+
+export class OwnerConnection {
+  readonly position: ReadPosition
+  readonly #window: Window
+  #envelopes = 0
+  #bytes = 0
+
+  constructor(window: Window, position: ReadPosition, stored: Iterable<EnvelopeHead>) {
+    this.#window = {
+      envelopes: Math.min(window.envelopes, MAILBOX_WINDOW_ENVELOPES_MAX),
+      bytes: Math.min(window.bytes, MAILBOX_WINDOW_BYTES_MAX),
+    }
+    this.position = position
+    this.#countInFlight(stored)
+  }
+
+  /**
+   * Restores the connection after hibernation. The read position is capped at `seqAtStart`, because
+   * higher sequence numbers may be reused. If `state` is invalid, reading starts from the
+   * beginning.
+   */
+  static restore(
+    state: Uint8Array,
+    stored: Iterable<EnvelopeHead>,
+    seqAtStart: number,
+  ): OwnerConnection {
+    const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
+      t.tryDecode(CONNECTION_STATE, state) ?? {}
+
+    for (const priority of PRIORITIES) {
+      position.stepBack(priority, seqAtStart)
+    }
+
+    return new OwnerConnection(window, position, stored)
+  }
+
+  /** Returns the state that `restore` takes. */
+  state(): Uint8Array {
+    return t.encode(CONNECTION_STATE, { window: this.#window, position: this.position })
+  }
+
+  /**
+   * Returns true if the envelope fits in the window. An envelope larger than the window is sent
+   * once nothing else is in flight.
+   */
+  hasRoomFor({ bytes }: EnvelopeHead): boolean {
+    if (this.#envelopes >= this.#window.envelopes) {
+      return false
+    }
+
+    return this.#envelopes === 0 || this.#bytes + bytes <= this.#window.bytes
+  }
+
+  pushed(head: EnvelopeHead): void {
+    this.position.read(head)
+    this.#envelopes++
+    this.#bytes += head.bytes
+  }
+
+  forget(head: EnvelopeHead): void {
+    if (!this.position.has(head)) {
+      return
+    }
+
+    this.#envelopes--
+    this.#bytes -= head.bytes
+  }
+
+  /**
+   * Rewinds the read position so that these envelopes, and later ones of the same priority, are
+   * pushed again.
+   */
+  rewind(heads: Iterable<EnvelopeHead>, stored: Iterable<EnvelopeHead>): void {
+    for (const { priority, seq } of heads) {
+      this.position.stepBack(priority, seq - 1)
+    }
+
+    this.#countInFlight(stored)
+  }
+
+  #countInFlight(stored: Iterable<EnvelopeHead>): void {
+    this.#envelopes = 0
+    this.#bytes = 0
+
+    for (const head of stored) {
+      if (!this.position.has(head)) {
+        continue
+      }
+
+      this.#envelopes++
+      this.#bytes += head.bytes
+    }
+  }
+}
