@@ -79,6 +79,7 @@ export async function upload(
     const cipher = await ChunkCipher.create(host.suite, key, size)
     let nextHash = END_OF_CHAIN
 
+    // Each chunk contains the hash of the next one, so the upload starts at the end of the file.
     for (let index = chunkCount(size) - 1; index >= 0; index--) {
       const start = index * CHUNK_BYTES
       const bytes = new Uint8Array(await file.slice(start, start + CHUNK_BYTES).arrayBuffer())

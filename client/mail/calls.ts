@@ -137,8 +137,9 @@ export class Calls {
     }
 
     // A connected peer without a mailbox may merely be slow to answer our greeting.
-    if (failure.code === 'peer-unreachable' && receipt.to && this.#lacksMailbox(receipt.to)) {
-      this.divert(receipt.to)
+    const { to } = receipt
+    if (failure.code === 'peer-unreachable' && to !== undefined && this.#lacksMailbox(to)) {
+      this.divert(to)
     }
 
     if (call.path === 'direct' || call.isAwaited) {
@@ -327,8 +328,9 @@ export class Calls {
     this.#calls.set(message.id, call)
 
     const endpoint = isForTab ? tab : this.#findEndpoint(message)
-    const canBeMailed =
-      message.data.length <= MAIL_MESSAGE_BYTES_MAX && this.#storageFailure === undefined
+    const fitsMailbox = message.data.length <= MAIL_MESSAGE_BYTES_MAX
+    const canBeMailed = fitsMailbox && this.#storageFailure === undefined
+
     if (endpoint !== undefined && (isForTab || !canBeMailed || links.isEphemeral(endpoint))) {
       this.#sendDirectly(call, endpoint)
     } else {

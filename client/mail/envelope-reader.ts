@@ -141,7 +141,10 @@ export class EnvelopeReader {
   ): Promise<Incoming | 'unreadable' | undefined> {
     const { host, state } = this.#context
     const envelope = received.envelope.slice()
-    if (received.priority === 'low' && (await this.#port.outbox.readAcknowledgement(envelope))) {
+
+    // Acknowledgements look like any other envelope, but they always have low priority.
+    const mayBeAcknowledgement = received.priority === 'low'
+    if (mayBeAcknowledgement && (await this.#port.outbox.readAcknowledgement(envelope))) {
       return undefined
     }
 

@@ -65,7 +65,7 @@ export class MailboxAccess {
   readonly #state: MailState
   readonly #network: string
   readonly #servers: () => MailServers
-  /** The latest proof-of-work challenge from each mailbox, keyed by the result of `challengeKey`. */
+  /** The latest proof-of-work challenge from each mailbox, keyed by `challengeKey`. */
   readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
   readonly #closing = new AbortController()
 
@@ -114,6 +114,7 @@ export class MailboxAccess {
         return answer
       }
 
+      // Discard whatever the mailbox has rejected, so that the next attempt makes a new proof.
       if (answer.reason === 'bad-access') {
         accessKey = undefined
         await this.#state.update((changes) => this.#state.setPeer(mailbox, { accessKey }, changes))

@@ -135,6 +135,7 @@ export class MailboxApi {
       withPass: false,
     })
 
+    // The edge lists the envelopes that it has stored, from the start of the batch.
     const isDone = answer !== undefined && answer.status < 300
     const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
     const firstMissing = puts.findIndex(

@@ -216,7 +216,8 @@ export class MailState {
    */
   applyList(peer: PeerId, list: DeviceList, changes: Changes): PeerId[] {
     for (const { address, departedAtMs } of this.knownDevices(peer)) {
-      if (departedAtMs === undefined && !list.devices.includes(splitAddress(address).device)) {
+      const isListed = list.devices.includes(splitAddress(address).device)
+      if (!isListed && departedAtMs === undefined) {
         this.setPeer(address, { departedAtMs: this.dateMs() }, changes)
       }
     }

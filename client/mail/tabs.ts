@@ -39,11 +39,9 @@ export function connectTabs(
   let isClosed = false
   const local = connectByBroadcast(`${name} ${PROCESS_ID}`, device, receive)
   const failed = host.report.failure('reaching other processes')
+  const options = { storage, processId: PROCESS_ID, receive, failed }
   const remote = loadCode(() => import('./processes.ts'))
-    .then(
-      ({ ProcessChannel }) =>
-        new ProcessChannel({ storage, processId: PROCESS_ID, receive, failed }),
-    )
+    .then(({ ProcessChannel }) => new ProcessChannel(options))
     .catch(failed)
 
   return {

@@ -94,10 +94,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const entries = rows.map(([key, { userId, size, uploadedAtMs }]): AttachmentEntry => {
       return { ...parseObjectName(key.slice(CHARGES.length)), userId, size, uploadedAtMs }
     })
-    const matchesSearch = ({ room, userId }: AttachmentEntry) =>
-      (search.room == null || room === search.room) &&
-      (search.userId == null || userId === search.userId)
-    const attachments = entries.filter(matchesSearch)
+    const attachments = entries.filter((entry) => matchesSearch(entry, search))
 
     const lastKey = rows[PAGE_ROWS - 1]?.[0]
     return { attachments, next: lastKey?.slice(prefix.length) }
@@ -110,4 +107,12 @@ export class AttachmentBudget implements AttachmentBudgetService {
   get #totals(): UploadTotals {
     return this.#storage.kv.get<UploadTotals>(TOTALS) ?? NO_UPLOADS
   }
+}
+
+/** A filter that is not set matches every attachment. */
+function matchesSearch({ room, userId }: AttachmentEntry, search: AttachmentSearch): boolean {
+  const isInRoom = (search.room ?? room) === room
+  const isFromUser = (search.userId ?? userId) === userId
+
+  return isInRoom && isFromUser
 }

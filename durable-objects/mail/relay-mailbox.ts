@@ -380,23 +380,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.oneTimeLeft
   }
 
-  /**
-   * To senders, the mailbox of a replaced identity no longer exists. That makes them look the user
-   * up again.
-   */
-  opened(): boolean {
-    return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
-  }
-
-  /**
-   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its
-   * socket stays open but stops pinging.
-   */
-  isOwnerOffline(): boolean {
-    const [socket] = this.sockets.all.keys()
-    return socket === undefined || this.sockets.isSilent(socket, Date.now())
-  }
-
   draw(request: PrekeyDraw) {
     if (!this.opened()) {
       return undefined
@@ -428,6 +411,23 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   // ---- devices ----------------------------------------------------------------------------------
+
+  /**
+   * To senders, the mailbox of a replaced identity no longer exists. That makes them look the user
+   * up again.
+   */
+  opened(): boolean {
+    return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
+  }
+
+  /**
+   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its
+   * socket stays open but stops pinging.
+   */
+  isOwnerOffline(): boolean {
+    const [socket] = this.sockets.all.keys()
+    return socket === undefined || this.sockets.isSilent(socket, Date.now())
+  }
 
   roster() {
     return this.#registry.roster

@@ -178,12 +178,8 @@ async function openLater(
   const start = headerOffset(envelope.length)
   const end = bodyOffset('later', envelope.length)
 
-  const { key, nonce } = await deriveSaltedKey(
-    suite,
-    candidate.headerKeys.headers,
-    SEAL_HEADER,
-    salt,
-  )
+  const { headers } = candidate.headerKeys
+  const { key, nonce } = await deriveSaltedKey(suite, headers, SEAL_HEADER, salt)
   const bytes = await key.open(nonce, envelope.slice(0, start), envelope.slice(start, end))
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) {
@@ -337,12 +333,8 @@ async function openFirst(
   )
   const sessionRecord = { ...(known ?? newSessionRecord(from, nowMs)), mailbox }
 
-  const opened = await openWithChain(
-    suite,
-    me,
-    { sessionRecord, session, turn: 0, number },
-    incoming,
-  )
+  const position = { sessionRecord, session, turn: 0, number }
+  const opened = await openWithChain(suite, me, position, incoming)
   if (opened.kind === 'drop') {
     return opened
   }

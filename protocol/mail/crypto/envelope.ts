@@ -1,6 +1,6 @@
 // The format of envelopes. They come in four sizes and look like random bytes. Where a first
 // message has a KEM ciphertext, a later message of the same size has a decoy, so an observer cannot
-// tell them apart. Both are at the same offset, which we call the *slot*. README.md shows the bytes.
+// tell them apart. Both are at the same offset, which we call the *slot*.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'

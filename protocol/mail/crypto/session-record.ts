@@ -309,10 +309,8 @@ async function sealLater(
 
   // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
   // secret is discarded.
-  const decoy = hasSlot(size)
-    ? (await encapsulateTo(suite, ratchetKey)).ciphertext
-    : new Uint8Array()
-  const prefix = concat([outside, decoy])
+  const decoy = hasSlot(size) ? await encapsulateTo(suite, ratchetKey) : undefined
+  const prefix = decoy === undefined ? outside : concat([outside, decoy.ciphertext])
 
   const fields = { ciphertext, ratchetKey, createdAtMs, number, before }
   const header = t.encode(HEADER, fields, HEADER_BYTES)

@@ -22,7 +22,7 @@ interface PutInFlight {
   isObsolete: boolean
 }
 
-export class Device {
+export class DeviceProgress {
   readonly cursor: DeviceCursor
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
@@ -61,7 +61,7 @@ export class Device {
     return !mayArrive && number > this.reached && number <= (this.refusal?.through ?? 0)
   }
 
-  resetLink(link: Device['link']): void {
+  resetLink(link: DeviceProgress['link']): void {
     this.link = link
     this.linkedThrough = 0
     this.stallAtMs = Infinity

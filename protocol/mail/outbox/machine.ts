@@ -311,6 +311,7 @@ function streamKey({ to, priority }: Pick<NewMessage, 'to' | 'priority'>): strin
   return `${to} ${priority}`
 }
 
+/** Applies a change to each of the streams, and returns them. */
 function update(streams: readonly OutboxStream[], change: (stream: OutboxStream) => void) {
   streams.forEach(change)
   return streams

@@ -20,7 +20,7 @@ import {
   MAIL_TTL_MAX_MS,
   MAIL_TTL_MS,
 } from '../limits.ts'
-import { Device } from './device.ts'
+import { DeviceProgress } from './device.ts'
 import type {
   AckKey,
   Batch,
@@ -87,7 +87,7 @@ export class OutboxStream {
   /** True if a message is due to expire, but its acknowledgement may be waiting in our mailbox. */
   needsCatchUp = false
   readonly #context: StreamContext
-  readonly #devices = new Map<PeerId, Device>()
+  readonly #devices = new Map<PeerId, DeviceProgress>()
   #nextDeadlineMs = Infinity
   #confirmedThrough = 0
   #isListStale = false
@@ -103,7 +103,7 @@ export class OutboxStream {
     this.#context = context
 
     for (const cursor of devices) {
-      const device = new Device({ ...cursor })
+      const device = new DeviceProgress({ ...cursor })
       device.unansweredThrough = this.#transmittedThrough
       this.#devices.set(cursor.id, device)
     }
@@ -304,6 +304,8 @@ export class OutboxStream {
     }
 
     const { listedAtMs, listedThrough, usedAtMs } = this.record
+
+    // If one device has confirmed everything, the others only lack copies, which are not urgent.
     const lacksOnlyCopies =
       Math.min(this.#confirmedThrough, listedThrough) >= this.record.lastNumber
     if (lacksOnlyCopies) {
@@ -383,17 +385,18 @@ export class OutboxStream {
       key.isRetired = true
 
       // If such a message did leave, the device needs it again with a key that can confirm it.
-      if (device && Math.max(device.cursor.stored, device.put?.through ?? 0) > key.through) {
-        device.rewind()
+      const sentThrough = Math.max(device?.cursor.stored ?? 0, device?.put?.through ?? 0)
+      if (sentThrough > key.through) {
+        device?.rewind()
       }
     }
   }
 
   /** A new device gets what no other has confirmed, and whatever is newer than our last list. */
-  #addDevice(id: PeerId): Device {
+  #addDevice(id: PeerId): DeviceProgress {
     const unconfirmed = [...this.messages.values()].find((message) => !isConfirmed(message))
     const acknowledged = Math.min(this.record.listedThrough, (unconfirmed?.number ?? Infinity) - 1)
-    const device = new Device({ id, acknowledged, stored: 0, repeatAtMs: undefined })
+    const device = new DeviceProgress({ id, acknowledged, stored: 0, repeatAtMs: undefined })
     this.#devices.set(id, device)
 
     return device
@@ -402,7 +405,7 @@ export class OutboxStream {
   #deviceChanged({ kind, device: id }: DeviceInput, nowMs: number): void {
     const device = this.#devices.get(id)
 
-    // Repeated greetings are rate limited. If we ignore one, the device gets its mail by mailbox.
+    // Greetings are rate limited. If we ignore one, what the device has missed is mailed instead.
     if (kind === 'linked' && device?.link !== 'none' && this.bytes > 0) {
       const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
       if (!taken.ok) {
@@ -432,7 +435,7 @@ export class OutboxStream {
 
   // ---- transmitting -----------------------------------------------------------------------------
 
-  #sendByLink(device: Device, nowMs: number): void {
+  #sendByLink(device: DeviceProgress, nowMs: number): void {
     const dateMs = this.#context.dateMs(nowMs)
     const window = this.#select(device, device.cursor.acknowledged, LINK_WINDOW, dateMs)
 
@@ -444,7 +447,7 @@ export class OutboxStream {
     }
   }
 
-  #put(device: Device, nowMs: number): void {
+  #put(device: DeviceProgress, nowMs: number): void {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
     const selected = this.#select(device, device.reached, window, this.#context.dateMs(nowMs))
     const through = selected.at(-1)?.message.number
@@ -463,7 +466,7 @@ export class OutboxStream {
   }
 
   /** Returns false, and makes the device wait, if we have started over too often. */
-  #startOver(device: Device, nowMs: number): boolean {
+  #startOver(device: DeviceProgress, nowMs: number): boolean {
     let backlogBytes = 0
     for (const { number, bytes } of this.messages.values()) {
       if (number > device.cursor.acknowledged && bytes > 0) {
@@ -484,9 +487,14 @@ export class OutboxStream {
   }
 
   /** Returns the next messages after `start`, each with the ones that must arrive before it. */
-  #select(device: Device, start: number, window: typeof PUT_WINDOW, dateMs: number): Selected[] {
+  #select(
+    device: DeviceProgress,
+    start: number,
+    window: typeof PUT_WINDOW,
+    dateMs: number,
+  ): SelectedMessage[] {
     const isNextLogin = device.cursor.id === this.record.to
-    const selected: Selected[] = []
+    const selected: SelectedMessage[] = []
     const predecessors: Predecessor[] = []
     let bytes = 0
 
@@ -515,25 +523,16 @@ export class OutboxStream {
     return selected
   }
 
-  #prepareBatch({ cursor }: Device, selected: readonly Selected[]): Batch {
+  #prepareBatch({ cursor }: DeviceProgress, selected: readonly SelectedMessage[]): Batch {
     const { id: stream, to, priority, listVersion } = this.record
     const oldest = this.messages.values().next().value?.number ?? 0
     const ackKey = this.#findOrCreateAckKey(cursor.id, oldest)
+    const common = { stream, priority, oldest, ackKey: ackKey.key }
 
     const headings: Heading[] = []
     for (const { message, after } of selected) {
       const { id, number, expiresAtMs } = message
-      headings.push({
-        id,
-        stream,
-        priority,
-        number,
-        oldest,
-        expiresAtMs,
-        after,
-        ackKey: ackKey.key,
-      })
-
+      headings.push({ ...common, id, number, expiresAtMs, after })
       ackKey.through = Math.max(ackKey.through, number)
     }
 
@@ -630,7 +629,8 @@ export class OutboxStream {
 
     const devices = [...this.#devices.values()]
     const failure = devices[0]?.refusal?.failure
-    const isAwaited = (device: Device) => device.reached < message.number && !device.isFailing
+    const isAwaited = (device: DeviceProgress) =>
+      device.reached < message.number && !device.isFailing
     if (this.#hasLeft(message) && !devices.some(isAwaited)) {
       message.state = 'sent'
       this.#context.emit({ kind: 'saveMessage', message })
@@ -681,7 +681,7 @@ export class OutboxStream {
   }
 }
 
-interface Selected {
+interface SelectedMessage {
   readonly message: OutboxMessage
   readonly after: readonly Predecessor[]
 }

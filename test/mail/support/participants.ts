@@ -100,11 +100,11 @@ export async function workProof(
   return { kind: 'proofOfWork', challenge, proofOfWork: searcher.proofOfWork() }
 }
 
-export type EnvelopeTerms = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>
+export type EnvelopeOptions = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>
 
 export async function contactPut(
   owner: Pick<MailOwner, 'id' | 'accessKey'>,
-  { priority = 'normal', ttlS = 3_600, envelope = newEnvelope() }: EnvelopeTerms = {},
+  { priority = 'normal', ttlS = 3_600, envelope = newEnvelope() }: EnvelopeOptions = {},
 ): Promise<PutRequest> {
   return { priority, ttlS, proof: await accessProof(owner.id, owner.accessKey, envelope), envelope }
 }
