@@ -10,7 +10,7 @@ import {
   accessMac,
   dayOf,
   envelopeHash,
-  envelopeIdOf,
+  toEnvelopeId,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
@@ -278,7 +278,7 @@ export class RunningUser {
 
     const [digest, day] = [await envelopeHash(suite.hash, envelope), dayOf(sentAtMs)]
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
-    load.item.mailed.push(await storedId(suite.hash, to.mailbox, envelopeIdOf(digest)))
+    load.item.mailed.push(await storedId(suite.hash, to.mailbox, toEnvelopeId(digest)))
 
     const put = encodePutRequest({
       priority: 'normal',

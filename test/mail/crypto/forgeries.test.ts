@@ -6,7 +6,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
-import { encapsulated, introductionPsk } from '../../../protocol/mail/crypto/initial-message.ts'
+import { encapsulateTo, introductionPsk } from '../../../protocol/mail/crypto/initial-message.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
@@ -84,7 +84,7 @@ describe('an unknown sender', () => {
     const { sessions } = alice.with(mallory)!
     const [session] = sessions
     const phase = session!.phase as SendingPhase
-    const { ciphertext, sharedSecret } = await encapsulated(suite, bundle.signedPrekey)
+    const { ciphertext, sharedSecret } = await encapsulateTo(suite, bundle.signedPrekey)
     const introduction = {
       ...phase.introduction!,
       signedPrekey: bundle.signedPrekey,
@@ -176,7 +176,7 @@ describe('an unknown sender', () => {
     const { alice, bob } = await pairOf(suite)
     await alice.writes(bob, 'begins', { oneTime: false })
     const { signedPrekey } = await alice.draws(bob, false)
-    const { ciphertext, sharedSecret } = await encapsulated(suite, signedPrekey)
+    const { ciphertext, sharedSecret } = await encapsulateTo(suite, signedPrekey)
     cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, ciphertext } }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(unopened)')
 

@@ -63,7 +63,7 @@ export async function killAgainAndAgain({
   try {
     const way = overNetwork(cutsPerKill > 0 ? proxy.url : edge.url)
     const traffic = await Traffic.begin({
-      way,
+      transport: way,
       senders: SENDERS,
       owners: OWNERS,
       seed,
