@@ -2,7 +2,11 @@
 // relay that it names. Without the signature, any relay could occupy the receiver with a forged
 // request, and so make the relay that was really chosen appear to fail.
 
-import { endpointOf, keyOf, type RequestKind } from '../../protocol/connections/frames.ts'
+import {
+  parseEndpointKey,
+  type RequestKind,
+  toEndpointKey,
+} from '../../protocol/connections/frames.ts'
 import type { CircuitRoute } from '../../protocol/connections/relay-table.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -24,7 +28,7 @@ export async function signRequest(
   to: string,
   { relay, number }: CircuitRoute,
 ) {
-  const signed = utf8(`${kind} ${keyOf(self)} ${relay} ${to} ${number}`)
+  const signed = utf8(`${kind} ${toEndpointKey(self)} ${relay} ${to} ${number}`)
   const signature = await self.key.sign(CONTEXT, signed)
   return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
 }
@@ -40,13 +44,19 @@ export async function verifyRequest(
   relay: string,
   bytes: Uint8Array,
 ) {
-  const [request, { hash, signatures }] = [t.tryDecode(REQUEST, bytes), host.suite]
-  if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey))) {
+  const { hash, signatures } = host.suite
+  const request = t.tryDecode(REQUEST, bytes)
+  if (request === undefined) {
     return undefined
   }
 
-  const signed = utf8(`${kind} ${from} ${relay} ${keyOf(host.self)} ${request.number}`)
-  return (await signatures.verify(request.publicKey, CONTEXT, signed, request.signature))
-    ? request.number
-    : undefined
+  const { number, publicKey, signature } = request
+  const isSendersKey = await isKeyOf(hash, parsePeerId(parseEndpointKey(from).id), publicKey)
+  if (!isSendersKey) {
+    return undefined
+  }
+
+  const signed = utf8(`${kind} ${from} ${relay} ${toEndpointKey(host.self)} ${number}`)
+  const isValid = await signatures.verify(publicKey, CONTEXT, signed, signature)
+  return isValid ? number : undefined
 }

@@ -8,11 +8,11 @@
 import {
   type CircuitFrame,
   encodeFrame,
-  endpointOf,
   type Frame,
-  keyOf,
+  parseEndpointKey,
   type RelayFrame,
   type RequestKind,
+  toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import {
   type CircuitRoute,
@@ -65,10 +65,12 @@ export class Circuits {
     this.#settings = settings
     this.#traffic = traffic
     this.#isHeld = isHeld
-    this.#table = new RelayTable(keyOf(host.self), settings)
+    this.#table = new RelayTable(toEndpointKey(host.self), settings)
     this.#forwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
-    getLinks(host).onChange((endpoint) => queueMicrotask(() => this.#linkChanged(keyOf(endpoint))))
+    getLinks(host).onChange((endpoint) =>
+      queueMicrotask(() => this.#linkChanged(toEndpointKey(endpoint))),
+    )
     host.signal.addEventListener('abort', () => clearInterval(this.#timer))
   }
 
@@ -95,8 +97,8 @@ export class Circuits {
     }
 
     const links = getLinks(this.#host)
-    const end = links.openCircuit(endpointOf(peer), send, kind === 'roomRequest')
-    const link = links.find(endpointOf(peer))
+    const end = links.openCircuit(parseEndpointKey(peer), send, kind === 'roomRequest')
+    const link = links.find(parseEndpointKey(peer))
     if (end === undefined || link === undefined) {
       return undefined
     }
@@ -124,21 +126,23 @@ export class Circuits {
   }
 
   #sendThrough(relay: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
-    void this.#traffic.sendNow(endpointOf(relay), { kind: 'forward', as, peer, bytes })
+    void this.#traffic.sendNow(parseEndpointKey(relay), { kind: 'forward', as, peer, bytes })
   }
 
   /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
   #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
-    return this.#host.peers.send(endpointOf(peer), encodeFrame(frame), { mayHandshake: true }).then(
-      () => true,
-      () => false,
-    )
+    return this.#host.peers
+      .send(parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
+      .then(
+        () => true,
+        () => false,
+      )
   }
 
   // ---- receiving --------------------------------------------------------------------------------
 
   receive(from: Endpoint, frame: RelayFrame): void {
-    const sender = keyOf(from)
+    const sender = toEndpointKey(from)
     switch (frame.kind) {
       case 'relayOffer':
         return this.#table.offered(sender, frame, nowMs())
@@ -153,26 +157,14 @@ export class Circuits {
 
   #receiveThrough(relay: string, frame: CircuitFrame): void {
     const { as, peer, bytes } = frame
-    const pair = relay + peer
-    const earlier = this.#verifying.get(pair)
+    const earlier = this.#verifying.get(relay + peer)
     if (earlier !== undefined) {
       void earlier.then(() => this.#receiveThrough(relay, frame))
       return
     }
 
     if (as === 'roomRequest' || as === 'overlayRequest') {
-      if (!this.#mayRequest(as, relay, peer)) {
-        return this.#host.report.dropped('unexpected')
-      }
-
-      if (!this.#table.chargeRequest(as, relay, peer, nowMs())) {
-        return this.#host.report.dropped('rate-limited')
-      }
-
-      const verifying = this.#verify(as, relay, peer, bytes)
-        .catch(this.#host.report.failure('accepting a circuit'))
-        .finally(() => this.#verifying.delete(pair))
-      this.#verifying.set(pair, verifying)
+      this.#receiveRequest(as, relay, frame)
       return
     }
 
@@ -189,6 +181,22 @@ export class Circuits {
     } else {
       this.closeIntroduced(peer)
     }
+  }
+
+  #receiveRequest(kind: RequestKind, relay: string, { peer, bytes }: CircuitFrame): void {
+    if (!this.#mayRequest(kind, relay, peer)) {
+      return this.#host.report.dropped('unexpected')
+    }
+
+    if (!this.#table.chargeRequest(kind, relay, peer, nowMs())) {
+      return this.#host.report.dropped('rate-limited')
+    }
+
+    const pair = relay + peer
+    const verifying = this.#verify(kind, relay, peer, bytes)
+      .catch(this.#host.report.failure('accepting a circuit'))
+      .finally(() => this.#verifying.delete(pair))
+    this.#verifying.set(pair, verifying)
   }
 
   #mayRequest(kind: RequestKind, relay: string, peer: string): boolean {
@@ -231,7 +239,7 @@ export class Circuits {
     }
   }
 
-  introducerOf(endpoint: Endpoint): string | undefined {
+  findIntroducer(endpoint: Endpoint): string | undefined {
     return this.#introducers.get(getLinks(this.#host).find(endpoint)?.endpoint ?? endpoint)
   }
 
@@ -255,7 +263,7 @@ export class Circuits {
         continue
       }
 
-      const isGone = getLinks(this.#host).find(endpointOf(peer)) === undefined
+      const isGone = getLinks(this.#host).find(parseEndpointKey(peer)) === undefined
       if (isGone || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
         this.closeIntroduced(peer)
       }
@@ -268,15 +276,15 @@ export class Circuits {
   }
 
   #isDirect(peer: string): boolean {
-    return getLinks(this.#host).find(endpointOf(peer))?.receivedAtMs !== undefined
+    return getLinks(this.#host).find(parseEndpointKey(peer))?.receivedAtMs !== undefined
   }
 
   // ---- the members of the application's rooms ---------------------------------------------------
 
   get roomRelays() {
     return [...this.#table.circuits].map(([peer, { relay }]) => {
-      const { reputation } = this.#table.recordOf(relay)
-      return { peer: endpointOf(peer).id, relay: endpointOf(relay).id, reputation }
+      const { reputation } = this.#table.getRelayRecord(relay)
+      return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(relay).id, reputation }
     })
   }
 
@@ -312,7 +320,8 @@ export class Circuits {
 
       // The request is repeated until the peer answers.
       const isProbing = route.probedAtMs !== undefined
-      if (keyOf(this.#host.self) < peer && (known === undefined || isProbing)) {
+      const isChooser = toEndpointKey(this.#host.self) < peer
+      if (isChooser && (known === undefined || isProbing)) {
         this.#request(peer, circuit)
       }
 
@@ -344,13 +353,20 @@ export class Circuits {
     const tuning = getLinkTuning(this.#host)
     const members = new Map<string, RoomMember>()
 
-    for (const room of this.#settings.roomRelays === 'on' ? rooms.all : []) {
+    if (this.#settings.roomRelays === 'off') {
+      return members
+    }
+
+    for (const room of rooms.all) {
       for (const member of room.members) {
         const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.find(member) ?? {}
-        const { rooms: others = [], isCutOff = true } = members.get(keyOf(member)) ?? {}
-        const directMs = nowMs() - receivedAtMs < this.#settings.suspectMs ? roundTripMs : undefined
+        const isResponsive = nowMs() - receivedAtMs < this.#settings.suspectMs
+        const directMs = isResponsive ? roundTripMs : undefined
 
-        members.set(keyOf(member), {
+        // A peer that is in several of our rooms is cut off only if none of them reaches it.
+        const { rooms: others = [], isCutOff = true } = members.get(toEndpointKey(member)) ?? {}
+
+        members.set(toEndpointKey(member), {
           rooms: [...others, room.name],
           isCutOff: isCutOff && room.isCutOff(member),
           directMs,

@@ -2,113 +2,22 @@
 // incoming frames to them.
 
 import { createRepeater } from '../../protocol/connections/error-correction.ts'
-import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
-import { DEGREE_MAX, SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import {
-  CHOICES,
-  type ConnectionSettings,
-  DEFAULTS,
-  NUMBERS,
-  RANGES,
-  RATES,
-} from '../../protocol/connections/settings.ts'
+  type OverlayFrame,
+  toEndpointKey,
+  tryDecodeFrame,
+} from '../../protocol/connections/frames.ts'
+import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
+import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PATH_SILENCE_MS } from '../../protocol/core/link/limits.ts'
-import {
-  type Contact,
-  checkChoice,
-  checkOptions,
-  type Endpoint,
-  type FeatureHost,
-  nowMs,
-  setAlarm,
-} from '../core/index.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type Contact, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { extendCore, getLinks, getLinkTuning } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
+import { applySettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
-
-// Validates the settings that an application passes to `configure()`.
-
-/** In each pair, the first setting must not exceed the second. */
-const ORDERED = [
-  ['degreeLow', 'degree'],
-  ['degree', 'degreeHigh'],
-  ['linksMin', 'linksMax'],
-  ['serverLinksMin', 'serverLinksMax'],
-  ['suspectMs', 'failMs'],
-  ['hubsMin', 'hubsMax'],
-  ['hubReleasePercent', 'hubPromotePercent'],
-] as const
-
-/** Returns the settings with the changes applied. Throws if the result is invalid. */
-export function changedSettings(
-  settings: ConnectionSettings,
-  changes: Partial<ConnectionSettings>,
-): ConnectionSettings {
-  checkOptions('configure', changes, Object.keys(DEFAULTS))
-
-  const changed = { ...settings, ...changes }
-  for (const [name, value] of Object.entries(changed)) {
-    if (name in CHOICES) {
-      checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
-    } else if (name in RATES || name in NUMBERS) {
-      checkNumber(name, value)
-    }
-  }
-
-  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId)) {
-    throw new TypeError('configure: supernodes must be an array of peer ids')
-  }
-
-  for (const [low, high] of ORDERED) {
-    if (changed[low] > changed[high]) {
-      throw new RangeError(
-        `configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`,
-      )
-    }
-  }
-
-  for (const [name, [min, max]] of Object.entries(RANGES)) {
-    const value = changed[name as keyof typeof RANGES]
-    if (value < min || value > max) {
-      throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
-    }
-  }
-
-  // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS) {
-    throw new RangeError(
-      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`,
-    )
-  }
-
-  if (changed.degreeHigh > DEGREE_MAX) {
-    throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
-  }
-
-  return changed
-}
-
-function checkNumber(name: string, value: unknown): void {
-  if (typeof value !== 'number' || Number.isNaN(value)) {
-    throw new TypeError(`configure: ${name} must be a number`)
-  }
-
-  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) {
-    return
-  }
-
-  if (value <= 0) {
-    throw new RangeError(`configure: ${name} must be positive, not ${value}`)
-  }
-
-  if (name in NUMBERS && !Number.isFinite(value)) {
-    throw new RangeError(`configure: ${name} must be finite`)
-  }
-}
 
 /**
  * Keeps one link open until the application releases it, and reconnects whenever the link fails.
@@ -195,7 +104,8 @@ export class Connections {
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     extendCore(host, { streamShaper: this.traffic })
     host.report.status(() => ({
-      held: getLinks(host).all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
+      held: getLinks(host).all.filter((link) => this.pool.isHeld(toEndpointKey(link.endpoint)))
+        .length,
       circuits: this.circuits.size,
       relays: this.circuits.roomRelays,
       isLive: this.traffic.isLive,
@@ -205,7 +115,7 @@ export class Connections {
   }
 
   configure(changes: Partial<ConnectionSettings>): void {
-    Object.assign(this.settings, changedSettings(this.settings, changes))
+    Object.assign(this.settings, applySettings(this.settings, changes))
     this.#configureLinks()
 
     for (const { endpoint } of getLinks(this.host).all) {
@@ -241,9 +151,8 @@ export class Connections {
       throw new TypeError('hold: the second argument must be a peer or its id')
     }
 
-    const link = getLinks(this.host).find(
-      typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
-    )
+    const isEndpoint = typeof peer !== 'string' && 'connectionId' in peer
+    const link = getLinks(this.host).find(isEndpoint ? (peer as Endpoint) : (id as PeerId))
     if (link === undefined) {
       throw new WaypostError('peer-unreachable', `the peer ${id} shares no room with this client`)
     }
@@ -282,16 +191,17 @@ export class Connections {
         return this.circuits.receive(from, frame)
 
       default:
-        return this.#toOverlay(from, frame)
+        return this.#routeToOverlay(from, frame)
     }
   }
 
-  #toOverlay(from: Endpoint, frame: OverlayFrame): void {
+  #routeToOverlay(from: Endpoint, frame: OverlayFrame): void {
     const overlay = this.overlays.get(frame.overlay)
     if (overlay !== undefined) {
       return overlay.receive(from, frame)
     }
 
+    // We have not joined that overlay, so a request to become our neighbour is refused.
     if (frame.kind === 'topology' && frame.message.kind === 'graft') {
       void this.traffic.sendNow(from, { ...frame, message: { kind: 'prune' } })
     } else {

@@ -2,7 +2,7 @@
 // requests and encrypted records, and shares its bandwidth equally among the senders.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
-import { type CircuitFrame, endpointOf } from '../../protocol/connections/frames.ts'
+import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
 import { RELAY_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -52,19 +52,23 @@ export class Forwarder {
     this.#isNeighbour = isNeighbour
   }
 
-  /** Tells each member whom we can reach for it. Call this once per tick. */
+  /** Sends each member the list of peers that we can reach for it. Call this once per tick. */
   offer(members: Iterable<string>, table: RelayTable): void {
     const usedKbps = (8 * this.#forwardedBytes) / RELAY_TICK_MS
     const load = Math.min(1, usedKbps / this.#settings.forwardKbps)
     this.#forwardedBytes = 0
     this.#offered.clear()
 
-    for (const member of this.#isWilling ? members : []) {
+    if (!this.#isWilling) {
+      return
+    }
+
+    for (const member of members) {
       const routes = table.routesFor(member)
       if (routes.length > 0) {
         const offer = { kind: 'relayOffer', load, routes, region: table.region } as const
         this.#offered.set(member, routes)
-        void this.#traffic.sendNow(endpointOf(member), offer)
+        void this.#traffic.sendNow(parseEndpointKey(member), offer)
       }
     }
   }
@@ -77,7 +81,7 @@ export class Forwarder {
     if (!hasRoute || !this.#isWilling) {
       if (as !== 'closed' && this.#isNeighbour(from)) {
         const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
-        void this.#traffic.sendNow(endpointOf(from), refusal)
+        void this.#traffic.sendNow(parseEndpointKey(from), refusal)
       }
 
       return this.#host.report.dropped('unknown-peer')
@@ -111,18 +115,18 @@ export class Forwarder {
     this.#forwardedBytes += bytes.length
 
     const priority = this.#takePriority(waiting)
-    await this.#traffic.send(endpointOf(to), frame, { forOthers: true, priority })
+    await this.#traffic.send(parseEndpointKey(to), frame, { forOthers: true, priority })
     this.#queue.settled(waiting)
   }
 
   #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
-    const left = as === 'overlayRequest' ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
-    if (left === undefined || left < bytes.length) {
+    const bytesLeft = as === 'overlayRequest' ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+    if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'
     }
 
-    this.#urgentBytesLeft.set(pair, left - bytes.length)
+    this.#urgentBytesLeft.set(pair, bytesLeft - bytes.length)
     return 'high'
   }
 }

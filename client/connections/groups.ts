@@ -4,10 +4,10 @@
 // A member's metadata consists of its origin (location, network and join time), which the edge
 // writes, followed by one byte of flags and an optional placement, which the member writes itself.
 
-import { keyOf, type Placement, placementCodec } from '../../protocol/connections/frames.ts'
+import { type Placement, placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { RETRY_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
+import type { OverlayMember, TopologyInput } from '../../protocol/connections/topology/types.ts'
 import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import {
@@ -29,7 +29,7 @@ import {
 import { getConnectivity, isServer } from '../core/internals.ts'
 import { isRelayPeer } from './device.ts'
 
-type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
+type Traits = Pick<OverlayMember, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
 
 interface GroupOptions {
   readonly name: string
@@ -57,11 +57,11 @@ class GroupRoom {
   readonly #isTemporary: boolean
   readonly #room: Meeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
-  readonly #members = new Map<string, Member & { readonly isTemporary: boolean }>()
+  readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
   readonly #changed: () => void
   #traits: Traits
   /** How far this client's clock is ahead of the edge's. */
-  #aheadMs: number | undefined
+  #clockOffsetMs: number | undefined
 
   constructor(host: FeatureHost, { name, isTemporary, traits, changed }: GroupOptions) {
     this.name = name
@@ -72,31 +72,37 @@ class GroupRoom {
     this.#room = meet(host, name, {
       metadata: this.#metadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
-      accept: async (member) => this.#seen(member),
-      joined: () => this.#become('joined'),
-      interrupted: (isInterrupted) => this.#become(isInterrupted ? 'interrupted' : 'joined'),
+      accept: async (member) => this.#recordMember(member),
+      joined: () => this.#setState('joined'),
+      interrupted: (isInterrupted) => this.#setState(isInterrupted ? 'interrupted' : 'joined'),
       memberLeft: (member) => {
-        if (this.#members.delete(keyOf(member))) {
+        if (this.#members.delete(toEndpointKey(member))) {
           this.#changed()
         }
       },
-      closed: () => this.#become('closed'),
+      closed: () => this.#setState('closed'),
     })
   }
 
   /**
    * The permanent members of the group. The list includes this client if this is its home group.
    */
-  get residents(): readonly Member[] {
+  get permanentMembers(): readonly OverlayMember[] {
     return [...this.#members]
       .filter(([, { isTemporary }]) => !isTemporary)
-      .map(([peer]) => this.member(peer) as Member)
+      .map(([peer]) => this.member(peer) as OverlayMember)
   }
 
-  member(peer: string): Member | undefined {
+  member(peer: string): OverlayMember | undefined {
     const member = this.#members.get(peer)
-    const own = peer === keyOf(this.#host.self) ? this.#traits : undefined
-    return member && { ...member, ...own, joinedAtMs: member.joinedAtMs + (this.#aheadMs ?? 0) }
+    if (member === undefined) {
+      return undefined
+    }
+
+    // Our own traits may be newer than our entry in the roster.
+    const ownTraits = peer === toEndpointKey(this.#host.self) ? this.#traits : undefined
+    const joinedAtMs = member.joinedAtMs + (this.#clockOffsetMs ?? 0)
+    return { ...member, ...ownTraits, joinedAtMs }
   }
 
   describe(traits: Traits): void {
@@ -119,12 +125,13 @@ class GroupRoom {
     this.#room.leave()
   }
 
-  #become(state: GroupRoom['state']): void {
+  #setState(state: GroupRoom['state']): void {
     this.state = state
     this.#changed()
   }
 
-  #seen(known: KnownMember): boolean {
+  /** Records a roster entry. Returns true if it is a valid entry of another peer. */
+  #recordMember(known: KnownMember): boolean {
     const origin = readOrigin(known.metadata)
     if (origin === undefined) {
       return false
@@ -135,11 +142,14 @@ class GroupRoom {
     const joinedAtMs = origin.joinedAtSeconds * 1_000
 
     if (isOwn) {
-      this.#aheadMs = Math.min(this.#aheadMs ?? Number.POSITIVE_INFINITY, nowMs() - joinedAtMs)
+      this.#clockOffsetMs = Math.min(
+        this.#clockOffsetMs ?? Number.POSITIVE_INFINITY,
+        nowMs() - joinedAtMs,
+      )
     }
 
     const has = (flag: number) => ((known.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
-    const peer = keyOf(isOwn ? self : known)
+    const peer = toEndpointKey(isOwn ? self : known)
     this.#members.set(peer, {
       peer,
       cell: origin.cell,
@@ -158,18 +168,14 @@ class GroupRoom {
 
   #metadata(): Uint8Array {
     const { isRelayPeer, isReachable, isServer, placement } = this.#traits
-    const flags = [
-      isRelayPeer && FLAG.relayPeer,
-      isReachable && FLAG.reachable,
-      isServer && FLAG.server,
-      this.#isTemporary && FLAG.temporary,
-    ]
+    const flags =
+      (isRelayPeer ? FLAG.relayPeer : 0) |
+      (isReachable ? FLAG.reachable : 0) |
+      (isServer ? FLAG.server : 0) |
+      (this.#isTemporary ? FLAG.temporary : 0)
+    const placementBytes = placement === undefined ? [] : encode(placementCodec, placement)
 
-    const byte = flags.reduce<number>((all, flag) => all | Number(flag), 0)
-    return Uint8Array.of(
-      byte,
-      ...(placement === undefined ? [] : encode(placementCodec, placement)),
-    )
+    return Uint8Array.of(flags, ...placementBytes)
   }
 }
 
@@ -203,7 +209,7 @@ export class Groups {
     }
   }
 
-  member(peer: string): Member | undefined {
+  member(peer: string): OverlayMember | undefined {
     return this.#home?.member(peer) ?? this.#temporary?.member(peer)
   }
 
@@ -245,7 +251,7 @@ export class Groups {
 
     const changed = () => {
       if (this.#temporary === room && room.state !== 'joining') {
-        this.#dispatch({ kind: 'group', group: 'temporary', members: room.residents })
+        this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
       }
     }
 
@@ -260,7 +266,8 @@ export class Groups {
   }
 
   connect(endpoint: Endpoint): void {
-    const group = this.#home?.member(keyOf(endpoint)) === undefined ? this.#temporary : this.#home
+    const group =
+      this.#home?.member(toEndpointKey(endpoint)) === undefined ? this.#temporary : this.#home
     group?.connect(endpoint)
   }
 
@@ -292,7 +299,12 @@ export class Groups {
     this.#rejoin?.cancel()
     this.#home?.leave()
 
-    const changed = () => this.#home === room && this.#homeChanged(room)
+    const changed = () => {
+      if (this.#home === room) {
+        this.#homeChanged(room)
+      }
+    }
+
     const room: GroupRoom = new GroupRoom(this.#host, {
       name,
       isTemporary: false,
@@ -313,22 +325,21 @@ export class Groups {
     }
 
     if (room.state === 'joined') {
-      const member = room.member(keyOf(this.#host.self))
+      const member = room.member(toEndpointKey(this.#host.self))
       if (member !== undefined) {
         this.#dispatch({ kind: 'self', member })
       }
 
-      this.#dispatch({ kind: 'group', group: 'home', members: room.residents })
+      this.#dispatch({ kind: 'group', group: 'home', members: room.permanentMembers })
     } else if (room.state === 'closed') {
       this.#rejoin?.cancel()
       this.#rejoin = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
     }
 
-    if (this.#isOffline === (room.state !== 'joined')) {
-      return
+    const isOffline = room.state !== 'joined'
+    if (isOffline !== this.#isOffline) {
+      this.#isOffline = isOffline
+      this.#dispatch({ kind: 'edge', isOffline })
     }
-
-    this.#isOffline = !this.#isOffline
-    this.#dispatch({ kind: 'edge', isOffline: this.#isOffline })
   }
 }

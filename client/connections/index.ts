@@ -63,7 +63,8 @@ export async function configure(
   waypost: Waypost,
   settings: Partial<ConnectionSettings>,
 ): Promise<void> {
-  ;(await loaderOf(waypost).load()).configure(settings)
+  const manager = await getLoader(waypost).load()
+  manager.configure(settings)
 }
 
 /**
@@ -77,7 +78,8 @@ export async function configure(
  * link.release()
  */
 export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<HeldLink> {
-  return (await loaderOf(waypost).load()).hold(peer)
+  const manager = await getLoader(waypost).load()
+  return manager.hold(peer)
 }
 
 /**
@@ -97,7 +99,7 @@ export async function joinOverlay(
   listener: OverlayListener,
 ): Promise<Overlay> {
   const [manager, { ManagedOverlay }] = await Promise.all([
-    loaderOf(waypost).load(),
+    getLoader(waypost).load(),
     loadCode(() => import('./overlay.ts')),
   ])
 
@@ -109,7 +111,8 @@ export async function joinOverlay(
  * monitors them and limits their number.
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
-  return (await loaderOf(waypost).load()).pool.holder(listener)
+  const manager = await getLoader(waypost).load()
+  return manager.pool.holder(listener)
 }
 
 /**
@@ -117,14 +120,14 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
  * aborted. Features that stream continuously call this.
  */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
-  const loader = loaderOf(waypost)
+  const loader = getLoader(waypost)
   loader.chatRequests++
   signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
 }
 
 /** Installs the feature. */
 export function openConnections(waypost: Waypost): void {
-  loaderOf(waypost)
+  getLoader(waypost)
 }
 
 /**
@@ -139,7 +142,7 @@ export const connections: Feature = {
   load: async () => ({ open: openConnections }),
 }
 
-const loaderOf = oncePer((waypost: Waypost) => new Loader(getFeatureHost(waypost, 'connections')))
+const getLoader = oncePer((waypost: Waypost) => new Loader(getFeatureHost(waypost, 'connections')))
 
 /**
  * Loads the implementation when a peer sends us a frame, or when a stream transfers data during a

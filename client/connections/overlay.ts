@@ -2,7 +2,11 @@
 // machine (protocol/connections/topology), and connects it to the client's rooms, connection pool
 // and bandwidth shaping.
 
-import { endpointOf, keyOf, type OverlayFrame } from '../../protocol/connections/frames.ts'
+import {
+  type OverlayFrame,
+  parseEndpointKey,
+  toEndpointKey,
+} from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
@@ -80,7 +84,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     this.#machine = new Topology({
       self: {
-        peer: keyOf(host.self),
+        peer: toEndpointKey(host.self),
         cell: 0,
         network: 0,
         joinedAtMs: nowMs(),
@@ -88,15 +92,15 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       },
       random: Math.random,
       settings,
-      roundTripOf: (peer) => getLinks(host).find(endpointOf(peer))?.roundTripMs,
+      getRoundTripMs: (peer) => getLinks(host).find(parseEndpointKey(peer))?.roundTripMs,
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#holder = pool.holder({
       changed: (endpoint, state) => this.#linkChanged(endpoint, state),
       leastUseful: (endpoints) => {
-        const peer = this.#machine.leastUseful(endpoints.map(keyOf))
-        return peer === undefined ? undefined : endpointOf(peer)
+        const peer = this.#machine.leastUseful(endpoints.map(toEndpointKey))
+        return peer === undefined ? undefined : parseEndpointKey(peer)
       },
     })
 
@@ -143,27 +147,26 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   get status(): OverlayStatus {
-    const { shape, role, cluster: own } = this.#machine
-    const idOf = ({ peer }: { readonly peer: string }) => endpointOf(peer).id
-    const cluster = own && {
-      members: own.members.map(idOf),
-      hubs: own.hubs.map(idOf),
-      loadPercent: own.loadPercent,
+    const { shape, role, cluster } = this.#machine
+    const toPeerId = ({ peer }: { readonly peer: string }) => parseEndpointKey(peer).id
+    const clusterStatus = cluster && {
+      members: cluster.members.map(toPeerId),
+      hubs: cluster.hubs.map(toPeerId),
+      loadPercent: cluster.loadPercent,
     }
 
-    const { isRelayPeer } = this
     return {
       name: this.#name,
       shape,
       role,
-      isRelayPeer,
+      isRelayPeer: this.isRelayPeer,
       neighbours: this.#neighbours.size,
-      cluster,
+      cluster: clusterStatus,
     }
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
-    if (!this.#neighbours.has(keyOf(to))) {
+    if (!this.#neighbours.has(toEndpointKey(to))) {
       return Promise.resolve(false)
     }
 
@@ -173,7 +176,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   report(peer: Endpoint, conduct: Conduct): void {
-    this.#runner.dispatch({ kind: 'conduct', peer: keyOf(peer), conduct })
+    this.#runner.dispatch({ kind: 'conduct', peer: toEndpointKey(peer), conduct })
   }
 
   leave(): void {
@@ -200,14 +203,14 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   receive(from: Endpoint, frame: OverlayFrame): void {
     const { host, circuits } = this.#connections
-    const peer = keyOf(from)
+    const peer = toEndpointKey(from)
     const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && !this.#admits(neighbour)) {
+    if (neighbour !== undefined && !this.#takeToken(neighbour)) {
       return host.report.dropped('rate-limited')
     }
 
     if (frame.kind === 'topology') {
-      const sender = { member: this.#groups.member(peer), through: circuits.introducerOf(from) }
+      const sender = { member: this.#groups.member(peer), through: circuits.findIntroducer(from) }
       return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
     }
 
@@ -215,11 +218,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return host.report.dropped('unknown-peer')
     }
 
-    this.#suspect(neighbour, false)
+    this.#setSuspected(neighbour, false)
     this.#listener.message(neighbour.endpoint, frame.bytes)
   }
 
-  #admits(neighbour: Neighbour): boolean {
+  #takeToken(neighbour: Neighbour): boolean {
     const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
     const taken = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
     if (taken.ok) {
@@ -229,7 +232,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return taken.ok
   }
 
-  #suspect(neighbour: Neighbour, isSuspected: boolean): void {
+  #setSuspected(neighbour: Neighbour, isSuspected: boolean): void {
     if (isSuspected === (neighbour.isSuspected ?? false)) {
       return
     }
@@ -244,10 +247,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   #linkChanged(endpoint: Endpoint, state: LinkState): void {
-    const peer = keyOf(endpoint)
+    const peer = toEndpointKey(endpoint)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') {
-      this.#suspect(neighbour, state === 'suspected')
+      this.#setSuspected(neighbour, state === 'suspected')
     }
 
     if (state === 'suspected') {
@@ -275,7 +278,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     const { traffic, circuits } = this.#connections
     const { peer } = effect
-    const endpoint = endpointOf(peer)
+    const endpoint = parseEndpointKey(peer)
 
     switch (effect.kind) {
       case 'hold': {

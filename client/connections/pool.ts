@@ -1,6 +1,6 @@
 // Runs the connection manager (protocol/connections/manager) on the links of a client.
 
-import { endpointOf, keyOf } from '../../protocol/connections/frames.ts'
+import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
 import {
   ConnectionManager,
@@ -52,13 +52,15 @@ export class Pool {
       isServer: isServer(),
       links: () => this.#reports(),
       leastUseful: (holder, peers) => {
-        const endpoint = this.#holdings.get(holder)?.listener.leastUseful(peers.map(endpointOf))
-        return endpoint && keyOf(endpoint)
+        const endpoint = this.#holdings
+          .get(holder)
+          ?.listener.leastUseful(peers.map(parseEndpointKey))
+        return endpoint && toEndpointKey(endpoint)
       },
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    getLinks(host).holdWhile((endpoint) => this.#machine.keeps(keyOf(endpoint)))
+    getLinks(host).holdWhile((endpoint) => this.#machine.keeps(toEndpointKey(endpoint)))
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
@@ -90,7 +92,7 @@ export class Pool {
 
     return {
       hold: (endpoint, connect) => {
-        const peer = keyOf(endpoint)
+        const peer = toEndpointKey(endpoint)
         if (peers.has(peer) || !this.#holdings.has(holder)) {
           return
         }
@@ -98,11 +100,11 @@ export class Pool {
         peers.set(peer, connect)
         this.#runner.dispatch({ kind: 'hold', holder, peer })
       },
-      release: (endpoint, options) => release(keyOf(endpoint), options?.avoid),
+      release: (endpoint, options) => release(toEndpointKey(endpoint), options?.avoid),
       get hasCapacity() {
         return machine.hasCapacity(holder)
       },
-      isBackingOff: (endpoint) => machine.isBackingOff(keyOf(endpoint), nowMs()),
+      isBackingOff: (endpoint) => machine.isBackingOff(toEndpointKey(endpoint), nowMs()),
       close: () => {
         this.#holdings.delete(holder)
         for (const peer of [...peers.keys()]) {
@@ -117,7 +119,7 @@ export class Pool {
   }
 
   heldByPeer(endpoint: Endpoint, isHeld: boolean): void {
-    this.#runner.dispatch({ kind: 'heldByPeer', peer: keyOf(endpoint), isHeld })
+    this.#runner.dispatch({ kind: 'heldByPeer', peer: toEndpointKey(endpoint), isHeld })
   }
 
   /**
@@ -125,9 +127,9 @@ export class Pool {
    * it is closed when the other end is lost.
    */
   *#reports(): Iterable<LinkReport> {
-    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of getLinks(this.#host)
-      .all) {
-      const peer = keyOf(endpoint)
+    const links = getLinks(this.#host).all
+    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of links) {
+      const peer = toEndpointKey(endpoint)
       const isCircuit = this.#circuits.has(peer)
       if (!isConnecting && !isCircuit) {
         continue
@@ -140,7 +142,7 @@ export class Pool {
 
   #perform(effect: ManagerEffect): void {
     const { peer } = effect
-    const endpoint = endpointOf(peer)
+    const endpoint = parseEndpointKey(peer)
 
     switch (effect.kind) {
       case 'connect':

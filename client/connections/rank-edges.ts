@@ -29,18 +29,18 @@ export interface RankedEdge {
   readonly error: unknown
 }
 
-async function timed(edge: string, path: string) {
+/** Requests a path from an edge. Returns the start of the response, and how long it took. */
+async function timedFetch(edge: string, path: string) {
   const startMs = nowMs()
   const init = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) } as const
   const response = await fetch(edge.replace(/\/?$/, path), init)
+
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
   let text = ''
-  for (
-    let next = await reader?.read();
-    next?.value && text.length < READ_BYTES_MAX;
-    next = await reader?.read()
-  ) {
-    text += next.value
+  let chunk = await reader?.read()
+  while (chunk?.value && text.length < READ_BYTES_MAX) {
+    text += chunk.value
+    chunk = await reader?.read()
   }
 
   await reader?.cancel()
@@ -54,29 +54,33 @@ async function timed(edge: string, path: string) {
 
 async function measure(url: string, network: string) {
   const requests = Array.from({ length: SAMPLES }, async () => {
-    const { text, ms } = await timed(url, `/v1/bootstrap?network=${network}`)
+    const { text, ms } = await timedFetch(url, `/v1/bootstrap?network=${network}`)
     return { ms, difficulty: Number(JSON.parse(text).difficulty) || 0 }
   })
 
   // A request that fails counts against the edge's reliability.
   const errors: unknown[] = []
-  const failed = (error: unknown) => void errors.push(error)
-  const answers = (await Promise.all(requests.map((each) => each.catch(failed)))).filter(
-    (each) => !!each,
-  )
+  const recordError = (error: unknown) => {
+    errors.push(error)
+    return undefined
+  }
+
+  const results = await Promise.all(requests.map((request) => request.catch(recordError)))
+  const answers = results.filter((result) => result !== undefined)
   const latencyMs = Math.min(...answers.map(({ ms }) => ms))
 
   // The OpenAPI document is the largest response that an edge gives to anyone. It may be
   // compressed, so this is a rough estimate.
-  const large = answers[0] && (await timed(url, '/openapi.json').catch(failed))
+  const large =
+    answers.length > 0 ? await timedFetch(url, '/openapi.json').catch(recordError) : undefined
   const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
 
   // An edge publishes no load, but it demands more proof of work as it gets busier.
   const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
-  const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
-  const score = answers.length === 0 ? 0 : relayScore(facts, undefined)
+  const measurements = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
+  const score = answers.length === 0 ? 0 : relayScore(measurements, undefined)
 
-  return { url, ...facts, score, error: errors.pop() }
+  return { url, ...measurements, score, error: errors.pop() }
 }
 
 /**
@@ -87,10 +91,8 @@ async function measure(url: string, network: string) {
  * a room, and share the result.
  *
  * @example
- * const edges = (await rankEdges(['https://one.example/edge', 'https://two.example/edge'])).map(
- *   ({ url }) => url,
- * )
- * const waypost = await connect(edges)
+ * const ranked = await rankEdges(['https://one.example/edge', 'https://two.example/edge'])
+ * const waypost = await connect(ranked.map(({ url }) => url))
  */
 export async function rankEdges(
   urls: readonly string[],

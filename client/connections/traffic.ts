@@ -8,7 +8,12 @@ import {
   type Limit,
   type SendPolicy,
 } from '../../protocol/connections/bandwidth/machine.ts'
-import { encodeFrame, endpointOf, type Frame, keyOf } from '../../protocol/connections/frames.ts'
+import {
+  encodeFrame,
+  type Frame,
+  parseEndpointKey,
+  toEndpointKey,
+} from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -24,21 +29,25 @@ const EDGE = 'edge/'
 /** The size of the largest record, together with the frame in which a relay forwards it. */
 const FORWARDED_BYTES_MAX = 66_000
 
+interface LaneCredit {
+  bytes: number
+  /** True while a request for more bytes is waiting for its grant. */
+  isRequested: boolean
+}
+
 export class Traffic implements StreamShaper {
   readonly #host: FeatureHost
   readonly #isLive: () => boolean
   readonly #machine: Bandwidth
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
+  /** The callback of each request that has not been granted yet, by ticket. */
   readonly #waiting = new Map<number, (bytes: number) => void>()
   /**
    * The bytes that each lane of a link has been granted but has not sent. They belong to the lane
    * rather than to a message, so that a message that times out while it waits does not waste its
    * grant.
    */
-  readonly #credits = new WeakMap<
-    Endpoint,
-    Record<string, { bytes: number; isRequested: boolean }>
-  >()
+  readonly #credits = new WeakMap<Endpoint, Record<string, LaneCredit>>()
   #lastTicket = 0
   #liveStreamAtMs = 0
 
@@ -48,13 +57,13 @@ export class Traffic implements StreamShaper {
     this.#machine = new Bandwidth({
       settings,
       isLive: () => this.isLive,
-      roundTripOf: (peer) => getLinks(host).find(endpointOf(peer))?.roundTripMs,
+      getRoundTripMs: (peer) => getLinks(host).find(parseEndpointKey(peer))?.roundTripMs,
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     getLinks(host).onChange((endpoint) => {
       const hasEnded = getLinks(host).find(endpoint) === undefined
-      this.#runner.dispatch({ kind: 'linkChanged', peer: keyOf(endpoint), hasEnded })
+      this.#runner.dispatch({ kind: 'linkChanged', peer: toEndpointKey(endpoint), hasEnded })
       this.announceLimit(endpoint)
     })
 
@@ -84,13 +93,13 @@ export class Traffic implements StreamShaper {
     return new Promise((resolve) => {
       // Messages that are granted bandwidth at the same time are sent in the same task, so the link
       // can pack them into one record.
-      const ticket = this.#ticket((granted) =>
+      const ticket = this.#newTicket((granted) =>
         resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
       )
       this.#runner.dispatch({
         kind: 'message',
         ticket,
-        peer: keyOf(to),
+        peer: toEndpointKey(to),
         bytes: bytes.length,
         share,
         priority,
@@ -106,7 +115,7 @@ export class Traffic implements StreamShaper {
   mayForward(peer: string): boolean {
     // The machine must not recreate its state for a link that has ended. A record to such a peer is
     // refused by `send`.
-    if (getLinks(this.#host).find(endpointOf(peer)) === undefined) {
+    if (getLinks(this.#host).find(parseEndpointKey(peer)) === undefined) {
       return true
     }
 
@@ -124,14 +133,14 @@ export class Traffic implements StreamShaper {
     lane: string,
     options: Parameters<FeatureHost['peers']['send']>[2] = {},
   ) {
-    const isOfChannel = lane === 'control' || lane === 'replies'
-    const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
+    const isChannelLane = lane === 'control' || lane === 'replies'
+    const { priority = 'normal', share = isChannelLane ? 'live' : 'exempt' } = options
     let isCounted = lane === 'control'
-    if (share === 'exempt' || !this.#machine.limitsMessage(keyOf(link), isCounted)) {
+    if (share === 'exempt' || !this.#machine.limitsMessage(toEndpointKey(link), isCounted)) {
       return undefined
     }
 
-    const request = { kind: 'fragment', peer: keyOf(link), share, priority } as const
+    const request = { kind: 'fragment', peer: toEndpointKey(link), share, priority } as const
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
     credits[lane] ??= { bytes: 0, isRequested: false }
@@ -140,7 +149,7 @@ export class Traffic implements StreamShaper {
     return (bytes: number) => {
       if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
         credit.isRequested = true
-        const ticket = this.#ticket((granted) => {
+        const ticket = this.#newTicket((granted) => {
           credit.bytes += granted
           credit.isRequested = false
           link.wake()
@@ -177,7 +186,7 @@ export class Traffic implements StreamShaper {
     } as const
 
     return new Promise((resolve) =>
-      this.#runner.dispatch({ kind: 'message', ticket: this.#ticket(resolve), ...request }),
+      this.#runner.dispatch({ kind: 'message', ticket: this.#newTicket(resolve), ...request }),
     )
   }
 
@@ -186,7 +195,7 @@ export class Traffic implements StreamShaper {
       this.#liveStreamAtMs = nowMs()
     }
 
-    const peer = keyOf(to)
+    const peer = toEndpointKey(to)
     if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) {
       return undefined
     }
@@ -194,7 +203,7 @@ export class Traffic implements StreamShaper {
     return new Promise((resolve) => {
       this.#runner.dispatch({
         kind: 'stream',
-        ticket: this.#ticket(resolve),
+        ticket: this.#newTicket(resolve),
         peer,
         bytes,
         share,
@@ -204,37 +213,38 @@ export class Traffic implements StreamShaper {
   }
 
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
-    this.#runner.dispatch({ kind: 'moved', peer: keyOf(endpoint), isOurs, bytes })
+    this.#runner.dispatch({ kind: 'moved', peer: toEndpointKey(endpoint), isOurs, bytes })
   }
 
   /** See `MessageShaper`. */
   received(from: Endpoint, bytes: number): void {
     if (this.#machine.limitsDownload) {
-      this.#runner.dispatch({ kind: 'received', peer: keyOf(from), bytes })
+      this.#runner.dispatch({ kind: 'received', peer: toEndpointKey(from), bytes })
     }
   }
 
   /** Tells a peer our download limit, unless that would take a handshake. */
   announceLimit(to: Endpoint): void {
     if (this.#machine.limitsDownload && getLinks(this.#host).find(to)?.isReachable) {
-      this.#runner.dispatch({ kind: 'reachable', peer: keyOf(to) })
+      this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
     }
   }
 
   limited(by: Endpoint, { isLive, kbps }: Limit): void {
-    this.#runner.dispatch({ kind: 'limit', peer: keyOf(by), isLive, kbps })
+    this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(by), isLive, kbps })
   }
 
   policy(endpoint: Endpoint): SendPolicy {
-    return this.#machine.policy(keyOf(endpoint), nowMs())
+    return this.#machine.policy(toEndpointKey(endpoint), nowMs())
   }
 
   measuredKbps(endpoint: Endpoint): number | undefined {
-    return this.#machine.measuredKbps(keyOf(endpoint))
+    return this.#machine.measuredKbps(toEndpointKey(endpoint))
   }
 
-  #ticket(granted: (bytes: number) => void): number {
-    this.#waiting.set(++this.#lastTicket, granted)
+  #newTicket(granted: (bytes: number) => void): number {
+    this.#lastTicket++
+    this.#waiting.set(this.#lastTicket, granted)
     return this.#lastTicket
   }
 
@@ -255,14 +265,14 @@ export class Traffic implements StreamShaper {
 
       case 'probe': {
         const { peer } = effect
-        this.sendNow(endpointOf(peer), effect).then(() =>
+        this.sendNow(parseEndpointKey(peer), effect).then(() =>
           this.#runner.dispatch({ kind: 'probed', peer }),
         )
         return
       }
 
       case 'limit':
-        this.sendNow(endpointOf(effect.peer), effect)
+        this.sendNow(parseEndpointKey(effect.peer), effect)
         return
     }
   }

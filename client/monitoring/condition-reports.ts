@@ -1,13 +1,13 @@
-// Tells the edge when the client's status or backlog changes. The client looks at itself shortly
-// after it has used its links, and once in each period, so an idle client has no timer for this.
+// Notifies the edge when the client's status or backlog changes. The client checks its condition
+// shortly after it has used its links, and once in each period, so an idle client needs no timer.
 
 import { encode } from '../../protocol/core/base/codec.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import {
   ConditionUpdates,
   conditionCodec,
-  conditionOf,
   EMPTY_QUEUES,
+  evaluateCondition,
   totalDepth,
 } from '../../protocol/monitoring/condition.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
@@ -23,7 +23,7 @@ export class ConditionReports {
   readonly #updates = new ConditionUpdates()
   #everyMs = 0
   #nextCheck: Alarm | undefined
-  /** The room that holds our condition. It stays the same, or it would keep an outdated one. */
+  /** The room that holds our condition. If we switched, it would keep an outdated one. */
   #room: string | undefined
   /** The status covers this period and the previous one. These are the counts at their starts. */
   #thisPeriod: MessageCounts
@@ -49,17 +49,17 @@ export class ConditionReports {
 
     this.#nextCheck = setAlarm(nowMs() + CHECK_DELAY_MS, () => {
       this.#nextCheck = undefined
-      this.#check(false)
+      this.#check({ repeat: false })
     })
   }
 
   periodEnded(): void {
     this.#previousPeriod = this.#thisPeriod
     this.#thisPeriod = this.#source.counts
-    this.#check(true)
+    this.#check({ repeat: true })
   }
 
-  #check(repeat: boolean): void {
+  #check({ repeat }: { repeat: boolean }): void {
     const { rooms, counts } = this.#source
     const room = rooms.find(({ name }) => name === this.#room) ?? rooms[0]
     if (room === undefined) {
@@ -73,7 +73,7 @@ export class ConditionReports {
       }
     }
 
-    const condition = conditionOf({
+    const condition = evaluateCondition({
       delivered: counts.delivered - this.#previousPeriod.delivered,
       failed: counts.failed - this.#previousPeriod.failed,
       links: rooms.flatMap(({ links }) => links).filter(({ via }) => via !== undefined),

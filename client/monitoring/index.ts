@@ -115,8 +115,12 @@ class ClientCounters {
       this.#paths.set(connectionId, { path, sinceMs: performance.now() })
     }
 
-    const seconds = before === undefined ? 0 : (performance.now() - before.sinceMs) / 1_000
-    if (before === undefined || seconds < PATH_SECONDS_MIN) {
+    if (before === undefined) {
+      return
+    }
+
+    const seconds = (performance.now() - before.sinceMs) / 1_000
+    if (seconds < PATH_SECONDS_MIN) {
       return
     }
 
@@ -192,8 +196,11 @@ export function startReports(waypost: Waypost): void {
   source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
 }
 
-type LinkSigns = {
-  readonly [sign in 'roundTripMs' | 'loss' | 'waitingMessages']?: number | undefined
+/** The measurements of a link that can reveal trouble. */
+interface LinkSigns {
+  readonly roundTripMs?: number | undefined
+  readonly loss?: number | undefined
+  readonly waitingMessages?: number | undefined
 }
 
 class Reports {
@@ -253,8 +260,9 @@ class Reports {
     const { counts, suite } = this.#source
 
     // The groups of topic meshes come last, so that the application's rooms report all their links.
-    const keyOf = (name: string) => `${Number(name.startsWith(GROUP_PREFIX))}${name}`
-    const rooms = [...this.#source.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
+    const sortKey = ({ name }: { name: string }) =>
+      (name.startsWith(GROUP_PREFIX) ? '1' : '0') + name
+    const rooms = [...this.#source.rooms].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
     if (rooms.length === 0) {
       return
     }
@@ -266,7 +274,9 @@ class Reports {
     }
     this.#reported = { delivered, failed }
 
-    const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0
+    const isSilentPeriod = this.#period % REPORT_SILENT_PERIODS !== 0
+    this.#period++
+
     const native = Object.values(suite.status).every((backend) => backend === 'native')
 
     // Both ends of a link report it in the same room, which is their first shared room in this
@@ -275,7 +285,7 @@ class Reports {
     let isFirst = true
 
     for (const room of rooms) {
-      const reported = this.#choose(room.links.filter(({ peer }) => !known.has(peer)))
+      const reported = this.#chooseLinks(room.links.filter(({ peer }) => !known.has(peer)))
       for (const link of room.links) {
         known.add(link.peer)
         this.observe(link)
@@ -287,8 +297,11 @@ class Reports {
         continue
       }
 
-      const own = isFirst && { counts: this.counters.take() }
-      room.sendToEdge(encodeReport({ native, ...messages, ...own, telemetry, links: reported }))
+      const counters = isFirst ? { counts: this.counters.take() } : {}
+      room.sendToEdge(
+        encodeReport({ native, ...messages, ...counters, telemetry, links: reported }),
+      )
+
       isFirst = false
       messages = { delivered: 0, failed: 0 }
     }
@@ -297,7 +310,7 @@ class Reports {
   }
 
   /** Chooses which links to report if there are too many. Both ends rank a link the same way. */
-  #choose(links: readonly RoomLink[]): ReportedLink[] {
+  #chooseLinks(links: readonly RoomLink[]): ReportedLink[] {
     const { self } = this.#source
     return links
       .filter(({ via }) => via !== undefined)

@@ -13,7 +13,7 @@ import { nowMs } from '../core/index.ts'
 import type { SpanOutcome, SpanStart, Tracer } from '../core/internals.ts'
 
 /** Maps an id to a number from 0 to 1. The first byte is skipped, because it may contain flags. */
-const rankOf = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
+const sampleRank = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
 
 export class Traces implements Tracer {
   /** The fraction to trace, as set by the edge. */
@@ -21,7 +21,7 @@ export class Traces implements Tracer {
   #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
 
   start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined {
-    if (rankOf(span.id) >= this.sample) {
+    if (sampleRank(span.id) >= this.sample) {
       return undefined
     }
 
@@ -33,7 +33,7 @@ export class Traces implements Tracer {
       // Both ends keep the spans with the lowest ranks, so they tend to keep the same traces when
       // there are too many.
       this.#spans = this.#spans
-        .sort((a, b) => rankOf(a.id) - rankOf(b.id))
+        .sort((a, b) => sampleRank(a.id) - sampleRank(b.id))
         .slice(0, REPORT_SPANS_MAX)
     }
   }

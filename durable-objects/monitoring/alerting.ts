@@ -4,7 +4,7 @@
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
-import { Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
+import { Alerts, type Notice, type RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import { Alarm } from '../core/alarm.ts'
 import { postJson } from '../core/post-json.ts'
@@ -44,7 +44,7 @@ export class Alerting {
     this.#alarm = new Alarm(ctx, false)
   }
 
-  raise(alerts: readonly Raised[], nowMs: number): void {
+  raise(alerts: readonly RaisedAlert[], nowMs: number): void {
     for (const alert of alerts) {
       this.#alerts.raise(alert, nowMs)
     }
@@ -69,11 +69,10 @@ export class Alerting {
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
     const hour = isActive || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
-    const alerts = thresholdAlerts(sumMetrics(recent), hour)
-    this.raise(
-      alerts.map((alert) => ({ ...alert, forMs: ALERT_HOLD_MS })),
-      nowMs,
-    )
+
+    const exceeded = thresholdAlerts(sumMetrics(recent), hour)
+    const alerts = exceeded.map((alert) => ({ ...alert, forMs: ALERT_HOLD_MS }))
+    this.raise(alerts, nowMs)
   }
 
   view(nowMs: number) {
@@ -89,6 +88,8 @@ export class Alerting {
 
   async sendDue(): Promise<void> {
     this.#alarm.fired()
+
+    // This alarm takes a token from the bucket, even if the bucket is empty.
     const { state } = this.#backlog
     state.alarmsPaidUntilMs =
       Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
@@ -96,10 +97,14 @@ export class Alerting {
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
     this.check(Date.now())
-    const due = this.#alerts.takeDue(Date.now())
-    await Promise.all(
-      due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()),
-    )
+
+    const deliveries = this.#alerts.takeDue(Date.now()).map(async ({ notice, accepted }) => {
+      if (await this.#send(notice)) {
+        accepted()
+      }
+    })
+    await Promise.all(deliveries)
+
     this.#backlog.save()
     this.#setAlarm()
   }

@@ -4,7 +4,7 @@
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import {
   type Attempt,
-  pairOf,
+  attemptPairKey,
   rarelyWorkingUntilMs,
   withVote,
 } from '../../protocol/monitoring/attempts.ts'
@@ -27,9 +27,9 @@ export function recordAttempts(
   nowMs: number,
 ): string[] {
   const db = tables.write()
-  for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {
+  for (const [pair, pairAttempts] of Map.groupBy(reported, attemptPairKey)) {
     let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
-    for (const attempt of ofPair) {
+    for (const attempt of pairAttempts) {
       votes = withVote(votes, attempt, nowMs)
     }
 

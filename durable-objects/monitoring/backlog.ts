@@ -71,7 +71,8 @@ export class Backlog {
 
     const { state } = this
     if (state.day !== dayOf(nowMs)) {
-      Object.assign(state, { day: dayOf(nowMs), spent: new Map() })
+      state.day = dayOf(nowMs)
+      state.spent = new Map()
     }
 
     const spent = state.spent.get(payer) ?? 0
@@ -79,6 +80,7 @@ export class Backlog {
       return false
     }
 
+    // A sampled row stands for sixteen, and saving the sample writes one more.
     if (Math.random() * SAMPLED_ROWS < rows) {
       state.spent.set(payer, spent + SAMPLED_ROWS + 1)
       this.save()

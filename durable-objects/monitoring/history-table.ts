@@ -9,9 +9,9 @@ import { RETENTION_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
 import { type Database, placeholders, type Tables, upsert } from '../core/tables.ts'
 import { history } from './schema.ts'
 
-export const startOf = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
+export const startOfStep = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
 
-type Row = typeof history.$inferSelect
+type HistoryRow = typeof history.$inferSelect
 
 export class HistoryTable {
   readonly #tables: Tables
@@ -32,12 +32,12 @@ export class HistoryTable {
    * to store.
    */
   add(
-    { stepMs, network }: Pick<Row, 'stepMs' | 'network'>,
+    { stepMs, network }: Pick<HistoryRow, 'stepMs' | 'network'>,
     nowMs: number,
     counts: Metrics,
     sample = (gauges: Metrics | null) => gauges,
   ): void {
-    const atMs = startOf(nowMs, stepMs)
+    const atMs = startOfStep(nowMs, stepMs)
     const db = this.#tables.write()
     this.#select ??= selectRow(db)
 
@@ -55,7 +55,7 @@ export class HistoryTable {
    * nothing to roll up.
    */
   rollUp(nowMs: number): boolean {
-    const currentHourMs = startOf(nowMs, HOUR_MS)
+    const currentHourMs = startOfStep(nowMs, HOUR_MS)
     if (this.#checkedHourMs === currentHourMs) {
       return false
     }
@@ -70,7 +70,7 @@ export class HistoryTable {
     // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
     // succeeds too.
     this.#tables.write().transaction(() => {
-      for (const [hourMs, counts] of grouped(finished, HOUR_MS)) {
+      for (const [hourMs, counts] of sumByStep(finished, HOUR_MS)) {
         for (const stepMs of [HOUR_MS, DAY_MS]) {
           this.add({ stepMs, network: '' }, hourMs, counts)
         }
@@ -95,11 +95,11 @@ export class HistoryTable {
         ? []
         : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
 
-    return grouped([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
+    return sumByStep([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
   }
 
   /** Returns the rows of one network, or of all networks, oldest first. */
-  rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): Row[] {
+  rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): HistoryRow[] {
     const isInRange = and(
       eq(history.stepMs, stepMs),
       gte(history.atMs, fromMs),
@@ -107,16 +107,16 @@ export class HistoryTable {
     )
 
     const where = and(isInRange, network === undefined ? undefined : eq(history.network, network))
-    return (
-      this.#tables.read()?.select().from(history).where(where).orderBy(history.atMs).all() ?? []
-    )
+    const query = this.#tables.read()?.select().from(history).where(where)
+
+    return query?.orderBy(history.atMs).all() ?? []
   }
 
   #rolledUpUntilMs(): number {
     const query = this.#tables.read()?.select({ atMs: max(history.atMs) })
-    return (
-      (query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? -HOUR_MS) + HOUR_MS
-    )
+    const lastHourMs = query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? null
+
+    return lastHourMs === null ? 0 : lastHourMs + HOUR_MS
   }
 }
 
@@ -131,10 +131,10 @@ function selectRow(db: Database) {
   return db.select().from(history).where(isRow).prepare()
 }
 
-function grouped(rows: readonly Row[], stepMs: number): Map<number, Metrics> {
+function sumByStep(rows: readonly HistoryRow[], stepMs: number): Map<number, Metrics> {
   const sums = new Map<number, Metrics>()
   for (const { atMs, counts } of rows) {
-    const startMs = startOf(atMs, stepMs)
+    const startMs = startOfStep(atMs, stepMs)
     sums.set(startMs, addMetrics(sums.get(startMs) ?? {}, counts))
   }
 

@@ -2,8 +2,7 @@
 // isolates report to it, and the routes below /network/ read from it. No report is lost to
 // hibernation. Either the report is stored before it is confirmed, or a timer keeps the object
 // awake until the report is stored (backlog.ts). The service never calls another object.
-// protocol/monitoring/README.md describes the costs, and the scale at which one object is no longer
-// enough.
+// docs/decisions/0023-metrics-and-backups.md describes the costs.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -17,24 +16,28 @@ import {
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
-import type { Raised } from '../../protocol/monitoring/alerts.ts'
+import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
-import { backlogOf, healthOf, mailStatsOf } from '../../protocol/monitoring/health.ts'
+import {
+  computeBacklog,
+  computeHealth,
+  computeMailStats,
+} from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import {
+  buildTopology,
   distinctPeers,
   findPeer,
   type ReportedRoom,
   roomsOfPeer,
-  topologyOf,
 } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
 import { pruneAttempts, recordAttempts } from './attempt-table.ts'
 import { Backlog } from './backlog.ts'
-import { HistoryTable, startOf } from './history-table.ts'
+import { HistoryTable, startOfStep } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { SourceTable, sumCacheMs } from './source-table.ts'
 
@@ -88,7 +91,8 @@ export class MetricsService implements SourceService, MetricsApi {
 
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
-    const isAllowed = this.#backlog.allows(payer, 1 + (state.counts ? ROWS_PER_ENTRY : 0), nowMs)
+    const rows = 1 + (state.counts ? ROWS_PER_ENTRY : 0)
+    const isAllowed = this.#backlog.allows(payer, rows, nowMs)
     if (isAllowed) {
       this.#sources.put(source, state, nowMs)
     } else {
@@ -112,7 +116,7 @@ export class MetricsService implements SourceService, MetricsApi {
     return recordAttempts(this.#tables, allowed, nowMs)
   }
 
-  raiseAlert(alert: Raised): void {
+  raiseAlert(alert: RaisedAlert): void {
     this.#alerting.raise([alert], Date.now())
   }
 
@@ -131,9 +135,9 @@ export class MetricsService implements SourceService, MetricsApi {
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
     }
 
-    const mail = { ...mailStatsOf(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
-    const queues = { ...backlogOf(metrics.roomSum), mail }
-    return { health: healthOf(metrics, reportEveryMs(this.#env), nowMs), queues }
+    const mail = { ...computeMailStats(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
+    const queues = { ...computeBacklog(metrics.roomSum), mail }
+    return { health: computeHealth(metrics, reportEveryMs(this.#env), nowMs), queues }
   }
 
   connections(network: string): number {
@@ -142,7 +146,7 @@ export class MetricsService implements SourceService, MetricsApi {
 
   topology(network: string, limit: number) {
     const nowMs = Date.now()
-    return topologyOf(() => this.#rooms(network, nowMs), limit)
+    return buildTopology(() => this.#rooms(network, nowMs), limit)
   }
 
   peer(network: string, id: string) {
@@ -164,7 +168,7 @@ export class MetricsService implements SourceService, MetricsApi {
     this.#alerting.check(nowMs)
 
     const { stepMs, points } = RANGES[range]
-    const fromMs = startOf(Math.min(untilMs, nowMs), stepMs) - (points - 1) * stepMs
+    const fromMs = startOfStep(Math.min(untilMs, nowMs), stepMs) - (points - 1) * stepMs
     const steps = this.#history.totals(stepMs, fromMs, fromMs + points * stepMs)
     let peers = 0
 
@@ -183,11 +187,16 @@ export class MetricsService implements SourceService, MetricsApi {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
   }
 
+  /**
+   * Adds counts to the backlog. They move on into the history at once if their payer has allowance
+   * left, and all waiting counts do if they are overdue.
+   */
   #takeCounts(network: string, counts: Metrics, isAllowed: boolean, kind?: SourceKind): void {
     const { state } = this.#backlog
     const waiting = state.counts
-    const key =
-      isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX ? network : ''
+
+    const hasOwnEntry = isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
+    const key = hasOwnEntry ? network : ''
     const hasBacklogChanged = !isAllowed || waiting.has(key)
     waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
 
@@ -196,13 +205,12 @@ export class MetricsService implements SourceService, MetricsApi {
       state.countsTakenAtMs = Date.now()
     }
 
-    for (const [each, sum] of waiting) {
-      if (!isOverdue && !(isAllowed && each === key)) {
-        continue
+    for (const [waitingNetwork, sum] of waiting) {
+      const isPaidFor = isAllowed && waitingNetwork === key
+      if (isOverdue || isPaidFor) {
+        waiting.delete(waitingNetwork)
+        this.#addToHistory(waitingNetwork, sum, waitingNetwork === network && kind === 'room')
       }
-
-      waiting.delete(each)
-      this.#addCounts(each, sum, each === network && kind === 'room')
     }
 
     if (hasBacklogChanged) {
@@ -210,12 +218,12 @@ export class MetricsService implements SourceService, MetricsApi {
     }
   }
 
-  #addCounts(network: string, counts: Metrics, isOfRoom: boolean): void {
+  #addToHistory(network: string, counts: Metrics, isFromRoom: boolean): void {
     const nowMs = Date.now()
-    const sample = (gauges: Metrics | null) =>
-      !isOfRoom || (gauges?.sources ?? 0) >= MANY_ROOMS
-        ? gauges
-        : this.#sources.sum('room', network, nowMs)
+    const sample = (gauges: Metrics | null) => {
+      const shouldRecompute = isFromRoom && (gauges?.sources ?? 0) < MANY_ROOMS
+      return shouldRecompute ? this.#sources.sum('room', network, nowMs) : gauges
+    }
 
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)

@@ -79,13 +79,10 @@ export class RoomReporter implements RoomObserver {
     }
   }
 
+  /** Reads back what `#save` stored in the member's socket. */
   #restore(member: Member): void {
-    const {
-      own,
-      condition,
-      room,
-      version = 0,
-    }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    const { own, condition, room, version = 0 } = note
 
     if (own !== undefined) {
       this.#monitor.members.set(member.address, own)
@@ -127,7 +124,7 @@ export class RoomReporter implements RoomObserver {
     this.#save(from)
 
     const settings = this.#room.env as TraceSettings
-    const spans = telemetry.spans.map((span) => spanOf(span, region, nowMs))
+    const spans = telemetry.spans.map((span) => toTraceSpan(span, region, nowMs))
     if (spans.length > 0 && Number(settings.TRACE_SAMPLE) > 0) {
       this.#room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
     }
@@ -169,7 +166,9 @@ export class RoomReporter implements RoomObserver {
     let hasCounted = false
 
     for (const effect of effects) {
-      hasCounted = this.#count(effect) || hasCounted
+      if (this.#count(effect)) {
+        hasCounted = true
+      }
 
       if (effect.kind === 'accept' || effect.kind === 'remove') {
         changed = effect.member
@@ -179,7 +178,9 @@ export class RoomReporter implements RoomObserver {
         // If this member's close event woke the room, the constructor did not see the member, so
         // restore it now.
         this.#restore(effect.member)
-        this.#monitor.removed(effect.member, ['lost', 'vanished'].includes(effect.reason), nowMs)
+
+        const wasLost = effect.reason === 'lost' || effect.reason === 'vanished'
+        this.#monitor.removed(effect.member, wasLost, nowMs)
       }
 
       // A member that resumes has a new socket, which has no note yet.
@@ -189,8 +190,9 @@ export class RoomReporter implements RoomObserver {
     }
 
     // Periodic reports are charged to the first member.
-    const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
-    const cause = changed ?? due
+    const isDue = this.#monitor.takeDue(memberCount, nowMs)
+    const [firstMember] = isDue ? this.#room.members() : []
+    const cause = changed ?? firstMember
     if (cause !== undefined) {
       this.#changedBy(cause)
     }
@@ -203,20 +205,33 @@ export class RoomReporter implements RoomObserver {
   /** Returns true if the effect changed the counts. */
   #count(effect: RoomEffect): boolean {
     const { counts } = this.#monitor.state
-    if ((effect.kind === 'send' || effect.kind === 'sendAll') && RELAYED.has(effect.frame[0])) {
-      addMetric(counts, 'messages')
-      addMetric(counts, 'bytes', effect.frame.length)
-    } else if (effect.kind === 'refuseJoin') {
-      addMetric(counts, `refused ${effect.code}`)
-    } else if (effect.kind !== 'drop') {
-      return false
-    } else if (UNDELIVERED.has(effect.reason)) {
-      addMetric(counts, 'dropped', effect.times)
-    } else {
-      addMetric(counts, `refused ${effect.reason}`)
-    }
 
-    return true
+    switch (effect.kind) {
+      case 'send':
+      case 'sendAll':
+        if (!RELAYED.has(effect.frame[0])) {
+          return false
+        }
+
+        addMetric(counts, 'messages')
+        addMetric(counts, 'bytes', effect.frame.length)
+        return true
+
+      case 'refuseJoin':
+        addMetric(counts, `refused ${effect.code}`)
+        return true
+
+      case 'drop':
+        if (UNDELIVERED.has(effect.reason)) {
+          addMetric(counts, 'dropped', effect.times)
+        } else {
+          addMetric(counts, `refused ${effect.reason}`)
+        }
+        return true
+
+      default:
+        return false
+    }
   }
 
   #report(): SourceState {
@@ -261,7 +276,8 @@ export class RoomReporter implements RoomObserver {
     }
 
     if (first !== undefined) {
-      write(first, { room: this.#monitor.state, version: ++this.#version })
+      this.#version++
+      write(first, { room: this.#monitor.state, version: this.#version })
     }
 
     this.#savedAtMs = Date.now()
@@ -272,7 +288,7 @@ export class RoomReporter implements RoomObserver {
  * The sender's span takes its id from the message's id, so that the receivers can name it as their
  * parent. Spans name no peer.
  */
-function spanOf(span: ReportedSpan, region: string, nowMs: number): Span {
+function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, type, isSender, outcome, agoMs } = span
   const receiving = type === 'task' ? 'run' : 'receive'
   const senderSpanId = toHex(id.subarray(0, 8))

@@ -29,8 +29,8 @@ const SUM_CACHE_PER_SOURCE_MS = 200
  * Cached sums are stored in the backlog as entries of kind `sum`, named after the kind of source
  * that they add up.
  */
-type Kind = SourceKind | 'sum'
-type RowId = Omit<SourceId, 'kind'> & { readonly kind: Kind }
+type RowKind = SourceKind | 'sum'
+type RowId = Omit<SourceId, 'kind'> & { readonly kind: RowKind }
 
 export function sumCacheMs({ sources: count = 0 }: Metrics): number {
   return count <= PAGE_ROWS ? 0 : Math.min(HOUR_MS, count * SUM_CACHE_PER_SOURCE_MS)
@@ -47,7 +47,7 @@ export class SourceTable {
   }
 
   put(id: RowId, state: SourceState, nowMs: number): void {
-    if (this.#backlog.state.sources.delete(keyOf(id))) {
+    if (this.#backlog.state.sources.delete(backlogKey(id))) {
       this.#backlog.saveSoon()
     }
 
@@ -58,28 +58,31 @@ export class SourceTable {
 
     const db = this.#tables.write()
     this.#upsert ??= upsert(db, sources, sources.kind, sources.network, sources.name)
-    this.#upsert.run(rowOf(id, state, nowMs))
+    this.#upsert.run(toRow(id, state, nowMs))
   }
 
   /** Like `put`, but only updates the backlog, which the caller must save. */
   defer(id: RowId, state: SourceState, nowMs: number): void {
     const deferred = this.#backlog.state.sources
-    deferred.delete(keyOf(id))
+    deferred.delete(backlogKey(id))
 
     const hasRow = () =>
       this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
     if (state.gauges !== undefined || hasRow()) {
-      deferred.set(keyOf(id), rowOf(id, state, nowMs))
+      deferred.set(backlogKey(id), toRow(id, state, nowMs))
     }
   }
 
   /** Yields the sources that have not expired. */
-  *all(kind: Kind, network: string, nowMs: number) {
-    for (let after: string | undefined = ''; after !== undefined; ) {
+  *all(kind: RowKind, network: string, nowMs: number) {
+    let after: string | undefined = ''
+    while (after !== undefined) {
       const where = and(isLive(kind, network, nowMs), gt(sources.name, after))
       const query = this.#tables.read()?.select().from(sources).where(where)
       const page: SourceRow[] = query?.orderBy(sources.name).limit(PAGE_ROWS).all() ?? []
-      yield* this.#current(page, kind, network)
+      yield* this.#withoutDeferred(page, kind, network)
+
+      // A page that is not full is the last one.
       after = page[PAGE_ROWS - 1]?.name
     }
 
@@ -105,11 +108,17 @@ export class SourceTable {
       ?.select({ name: sources.name, gauges: sources.gauges })
       .from(sources)
     const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
-    const rows = [...this.#current(stored, kind, network), ...this.#deferred(kind, network, nowMs)]
+    const rows = [
+      ...this.#withoutDeferred(stored, kind, network),
+      ...this.#deferred(kind, network, nowMs),
+    ]
 
-    return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), {
-      sources: rows.length,
-    })
+    const sum: Metrics = { sources: rows.length }
+    for (const { gauges } of rows) {
+      addMetrics(sum, gauges)
+    }
+
+    return sum
   }
 
   /**
@@ -144,13 +153,17 @@ export class SourceTable {
   }
 
   /** Leaves out the rows that the backlog has replaced. */
-  #current<Row extends { name: string }>(rows: readonly Row[], kind: Kind, network: string): Row[] {
+  #withoutDeferred<Row extends { name: string }>(
+    rows: readonly Row[],
+    kind: RowKind,
+    network: string,
+  ): Row[] {
     return rows.filter(
-      ({ name }) => !this.#backlog.state.sources.has(keyOf({ kind, network, name })),
+      ({ name }) => !this.#backlog.state.sources.has(backlogKey({ kind, network, name })),
     )
   }
 
-  #deferred(kind: Kind, network: string, nowMs: number): SourceRow[] {
+  #deferred(kind: RowKind, network: string, nowMs: number): SourceRow[] {
     const all = [...this.#backlog.state.sources.values()]
     return all.filter(
       (row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs,
@@ -158,7 +171,7 @@ export class SourceTable {
   }
 }
 
-function isLive(kind: Kind, network: string, nowMs: number) {
+function isLive(kind: RowKind, network: string, nowMs: number) {
   return and(eq(sources.kind, kind), eq(sources.network, network), gt(sources.expiresAtMs, nowMs))
 }
 
@@ -166,10 +179,10 @@ function isSource({ kind, network, name }: RowId) {
   return and(eq(sources.kind, kind), eq(sources.network, network), eq(sources.name, name))
 }
 
-const keyOf = ({ kind, network, name }: RowId) => `${kind}/${network}/${name}`
+const backlogKey = ({ kind, network, name }: RowId) => `${kind}/${network}/${name}`
 
 /** A removed source is represented by a row that has already expired. */
-function rowOf(
+function toRow(
   id: RowId,
   { gauges, detail = null, lifetimeMs }: SourceState,
   nowMs: number,

@@ -11,14 +11,14 @@ const RETRY_MAX_MS = 5 * MINUTE_MS
 /** How long to avoid a peer that misbehaved or did not deliver messages. */
 export const AVOID_MS = 10 * MINUTE_MS
 
-interface Entry {
+interface PeerBackoff {
   readonly untilMs: number
   readonly failures: number
   readonly isAvoided: boolean
 }
 
 export class Backoff {
-  readonly #entries = new BoundedMap<string, Entry>(BACKOFF_PEERS_MAX)
+  readonly #entries = new BoundedMap<string, PeerBackoff>(BACKOFF_PEERS_MAX)
 
   /**
    * Records a failure, which doubles the delay before the next attempt. The delay is reset if
@@ -30,7 +30,9 @@ export class Backoff {
     }
 
     const last = this.#entries.get(peer)
-    const failures = last !== undefined && nowMs < last.untilMs + AVOID_MS ? last.failures : 0
+    const hasFailedRecently = last !== undefined && nowMs < last.untilMs + AVOID_MS
+    const failures = hasFailedRecently ? last.failures : 0
+
     const untilMs = nowMs + backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
     this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided: false })
   }

@@ -1,7 +1,15 @@
 // Groups peers by round-trip time, using agglomerative hierarchical clustering with complete
 // linkage. Every peer starts as a cluster of its own, and the two clusters whose most distant
 // members are closest are merged, again and again. Overlays choose their hubs from the resulting
-// clusters, and compute arranges the rows of its averaging grid by them.
+// clusters, and the compute feature arranges the rows of its averaging grid by them.
+
+interface Cluster<Item> {
+  /** The position of the cluster's first item in the input. */
+  readonly index: number
+  readonly items: Item[]
+  /** The distance to every other cluster, by that cluster's `index`. */
+  readonly distancesMs: number[]
+}
 
 /**
  * Returns clusters in which no two items are more than `diameterMs` apart. Items that were merged
@@ -13,42 +21,50 @@ export function clusterByRoundTrip<Item>(
   roundTripMs: (a: Item, b: Item) => number,
   diameterMs: number,
 ): Item[][] {
-  // Each cluster holds its distances to all clusters, indexed by the position of their first item.
-  let clusters = items.map((a, index) => ({
+  let clusters = items.map((item, index) => ({
     index,
-    items: [a],
-    ms: items.map((b) => roundTripMs(a, b)),
+    items: [item],
+    distancesMs: items.map((other) => roundTripMs(item, other)),
   }))
 
-  type Merging = (typeof clusters)[number]
-
-  const between = (a: Merging, b: Merging) => a.ms[b.index] as number
   for (;;) {
-    let closest: [Merging, Merging] | undefined
-    for (const a of clusters) {
-      for (const b of clusters) {
-        if (
-          a.index < b.index &&
-          (closest === undefined || between(a, b) < between(closest[0], closest[1]))
-        ) {
-          closest = [a, b]
-        }
-      }
+    const closest = findClosestPair(clusters)
+    if (closest === undefined || closest.distanceMs > diameterMs) {
+      return clusters.map((cluster) => cluster.items)
     }
 
-    if (closest === undefined || between(...closest) > diameterMs) {
-      return clusters.map((each) => each.items)
-    }
+    const { first, second } = closest
+    first.items.push(...second.items)
+    clusters = clusters.filter((cluster) => cluster !== second)
 
-    const [kept, merged] = closest
-    kept.items.push(...merged.items)
-    clusters = clusters.filter((each) => each !== merged)
-
+    // The merged cluster is as far from another as the more distant of its two halves.
     for (const other of clusters) {
-      other.ms[kept.index] = kept.ms[other.index] = Math.max(
-        between(kept, other),
-        between(merged, other),
-      )
+      const distanceMs = Math.max(distanceBetween(first, other), distanceBetween(second, other))
+      first.distancesMs[other.index] = distanceMs
+      other.distancesMs[first.index] = distanceMs
     }
   }
+}
+
+function findClosestPair<Item>(clusters: readonly Cluster<Item>[]) {
+  let closest: { first: Cluster<Item>; second: Cluster<Item>; distanceMs: number } | undefined
+
+  for (const first of clusters) {
+    for (const second of clusters) {
+      if (first.index >= second.index) {
+        continue
+      }
+
+      const distanceMs = distanceBetween(first, second)
+      if (closest === undefined || distanceMs < closest.distanceMs) {
+        closest = { first, second, distanceMs }
+      }
+    }
+  }
+
+  return closest
+}
+
+function distanceBetween<Item>(a: Cluster<Item>, b: Cluster<Item>): number {
+  return a.distancesMs[b.index] as number
 }

@@ -58,39 +58,44 @@ export function createRepeater(): Repeater {
   }
 }
 
+/** A datagram that was sent recently, and may still be repeated. */
+interface RecentDatagram {
+  readonly copy: Uint8Array
+  readonly untilMs: number
+  sentAtMs: number
+  copiesLeft: number
+}
+
 class DatagramSender {
   /** The number of copies that the receiver has asked for. */
   copies = 0
-  #recent: {
-    readonly copy: Uint8Array
-    readonly untilMs: number
-    sentAtMs: number
-    left: number
-  }[] = []
+  #recent: RecentDatagram[] = []
 
   /** Returns the copies that are due, and remembers the new datagram for later ones. */
   copiesWith(number: number, data: Uint8Array, nowMs: number): Uint8Array[] {
     const { copies } = this
-    const datagrams: Uint8Array[] = []
-    let space = PACKET_BYTES - data.length
     this.#recent = this.#recent
-      .filter(({ left, untilMs }) => left > 0 && nowMs < untilMs)
+      .filter(({ copiesLeft, untilMs }) => copiesLeft > 0 && nowMs < untilMs)
       .slice(-WINDOW / 2)
 
+    // The newest datagrams get the free space in the packet first.
+    const datagrams: Uint8Array[] = []
+    let freeBytes = PACKET_BYTES - data.length
     for (const recent of this.#recent.toReversed()) {
-      if (nowMs < recent.sentAtMs + SPACING_MS || recent.copy.length + HEADER_BYTES > space) {
+      const neededBytes = recent.copy.length + HEADER_BYTES
+      if (nowMs < recent.sentAtMs + SPACING_MS || neededBytes > freeBytes) {
         continue
       }
 
-      space -= recent.copy.length + HEADER_BYTES
+      freeBytes -= neededBytes
       recent.sentAtMs = nowMs
-      recent.left--
+      recent.copiesLeft--
       datagrams.unshift(recent.copy)
     }
 
     if (copies > 0 && data.length < PACKET_BYTES) {
       const copy = t.encode(DATAGRAM, { kind: 'copy', number, data })
-      this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, left: copies })
+      this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, copiesLeft: copies })
     }
 
     return datagrams
@@ -129,7 +134,10 @@ class DatagramReceiver {
   #measure(number: number): Uint8Array | undefined {
     this.#sample ??= { after: number - 1, received: 0 }
 
-    const [received, sent] = [++this.#sample.received, number - this.#sample.after]
+    this.#sample.received++
+
+    const { received, after } = this.#sample
+    const sent = number - after
     if (sent < SAMPLE_DATAGRAMS) {
       return undefined
     }
@@ -137,8 +145,8 @@ class DatagramReceiver {
     this.#sample = { after: number, received: 0 }
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
 
-    const copies =
-      ([0, 1, 2] as const).find((each) => this.#loss ** (each + 1) <= RESIDUAL_LOSS) ?? 3
+    const isEnough = (copies: number) => this.#loss ** (copies + 1) <= RESIDUAL_LOSS
+    const copies = ([0, 1, 2] as const).find(isEnough) ?? 3
     if (copies === 0 && this.#reported === 0) {
       return undefined
     }

@@ -12,7 +12,7 @@ import { INTRODUCTIONS_MAX } from './limits.ts'
  * Returns the key under which the machines track an endpoint. The key includes both the peer id and
  * the connection id, so a peer that claims another peer's connection id gets a different key.
  */
-export function keyOf({
+export function toEndpointKey({
   id,
   connectionId,
 }: {
@@ -22,15 +22,19 @@ export function keyOf({
   return `${id}/${connectionId}`
 }
 
-export function endpointOf(key: string): { readonly id: PeerId; readonly connectionId: string } {
+/** Splits a key into the peer id and the connection id. */
+export function parseEndpointKey(key: string): {
+  readonly id: PeerId
+  readonly connectionId: string
+} {
   const [id, connectionId] = key.split('/') as [PeerId, string]
   return { id, connectionId }
 }
 
 const peer = t.mapped(
   t.record({ id: peerIdCodec, connectionId: t.base64url(SESSION_BYTES) }),
-  keyOf,
-  endpointOf,
+  toEndpointKey,
+  parseEndpointKey,
 )
 /**
  * The bytes are an encrypted record of the link, or a signed request for a circuit. `closed` means

@@ -25,7 +25,7 @@ import { FULL, take } from '../core/base/token-bucket.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { relayScore } from '../core/edge/relay-score.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { endpointOf, RELAY_ROUTES_MAX, type RelayOffer, type RequestKind } from './frames.ts'
+import { parseEndpointKey, RELAY_ROUTES_MAX, type RelayOffer, type RequestKind } from './frames.ts'
 import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
@@ -100,8 +100,9 @@ export class RelayTable {
     this.#settings = settings
   }
 
-  recordOf(relay: string) {
-    const { id } = endpointOf(relay)
+  /** Returns the relay's reputation. A relay that we have not used yet starts in the middle. */
+  getRelayRecord(relay: string) {
+    const { id } = parseEndpointKey(relay)
     const record = this.#records.get(id) ?? { reputation: 0.5 }
     this.#records.set(id, record)
 
@@ -115,20 +116,18 @@ export class RelayTable {
       return []
     }
 
-    const routes = [...this.#members].flatMap(
-      ([peer, { rooms, isCutOff, directMs, bandwidthKbps }]) => {
-        const isNeeded =
-          (isCutOff || from.isCutOff) && rooms.some((room) => from.rooms.includes(room))
-        const kbps = Math.min(
-          bandwidthKbps ?? Number.POSITIVE_INFINITY,
-          this.#settings.peerForwardKbps,
-        )
+    const routes: RelayOffer['routes'][number][] = []
+    for (const [peer, { rooms, isCutOff, directMs, bandwidthKbps }] of this.#members) {
+      if (peer === neighbour || directMs === undefined) {
+        continue
+      }
 
-        return isNeeded && peer !== neighbour && directMs !== undefined
-          ? [{ peer, directMs, kbps }]
-          : []
-      },
-    )
+      const sharesRoom = rooms.some((room) => from.rooms.includes(room))
+      if (sharesRoom && (isCutOff || from.isCutOff)) {
+        const linkKbps = bandwidthKbps ?? Number.POSITIVE_INFINITY
+        routes.push({ peer, directMs, kbps: Math.min(linkKbps, this.#settings.peerForwardKbps) })
+      }
+    }
 
     return routes.slice(0, RELAY_ROUTES_MAX)
   }
@@ -172,9 +171,9 @@ export class RelayTable {
 
   /** Returns false if the relay has made us verify too many requests. */
   chargeRequest(kind: RequestKind, relay: string, peer: string, nowMs: number): boolean {
-    const isOfMember = kind === 'roomRequest'
-    const payer = isOfMember ? relay + peer : relay
-    const rate = isOfMember ? MEMBER_REQUESTS : INTRODUCED_REQUESTS
+    const isFromMember = kind === 'roomRequest'
+    const payer = isFromMember ? relay + peer : relay
+    const rate = isFromMember ? MEMBER_REQUESTS : INTRODUCED_REQUESTS
 
     const taken = take(this.#requestsPaidUntilMs.get(payer) ?? FULL, rate, 1, nowMs)
     if (taken.ok) {
@@ -191,13 +190,13 @@ export class RelayTable {
 
   /** Called when the peer has acknowledged the circuit's probe. */
   answered(circuit: CircuitRoute): void {
-    const record = this.recordOf(circuit.relay)
+    const record = this.getRelayRecord(circuit.relay)
     record.reputation += REPUTATION_GAIN * (1 - record.reputation)
     circuit.probedAtMs = undefined
   }
 
   tick(members: ReadonlyMap<string, RoomMember>, nowMs: number, random: () => number): void {
-    const before = this.#members
+    const previousMembers = this.#members
     this.#members = members
 
     for (const [relay, { atMs }] of this.#offers) {
@@ -206,23 +205,18 @@ export class RelayTable {
       }
     }
 
-    for (const [peer, { relay, number, isStalled, probedAtMs = nowMs }] of this.circuits) {
+    for (const [peer, circuit] of this.circuits) {
       if (!needsRelay(members.get(peer))) {
         this.circuits.delete(peer)
-      } else if (isStalled || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
-        this.recordOf(relay).reputation /= 2
-        this.#failures.set(peer, [
-          ...this.#failuresOf(peer, nowMs),
-          { id: endpointOf(relay).id, atMs: nowMs },
-        ])
-        this.#numbersMin.set(peer, number + 1)
+      } else if (this.#hasFailed(circuit, nowMs)) {
+        this.#recordFailure(peer, circuit, nowMs)
         this.circuits.delete(peer)
       }
     }
 
     // We choose one tick after the need arose, so that the offers of all relays have had time to
     // arrive.
-    for (const [peer, member] of before) {
+    for (const [peer, member] of previousMembers) {
       if (this.#self < peer && needsRelay(member)) {
         this.#choose(peer, nowMs, random)
       }
@@ -233,7 +227,20 @@ export class RelayTable {
     return this.#members.get(peer)?.directMs !== undefined
   }
 
-  #failuresOf(peer: string, nowMs: number) {
+  #hasFailed({ relay, isStalled, probedAtMs }: CircuitRoute, nowMs: number): boolean {
+    const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= RELAY_SILENCE_MS
+    return isStalled || isSilent || !this.#isDirect(relay)
+  }
+
+  #recordFailure(peer: string, { relay, number }: CircuitRoute, nowMs: number): void {
+    this.getRelayRecord(relay).reputation /= 2
+
+    const failure = { id: parseEndpointKey(relay).id, atMs: nowMs }
+    this.#failures.set(peer, [...this.#recentFailures(peer, nowMs), failure])
+    this.#numbersMin.set(peer, number + 1)
+  }
+
+  #recentFailures(peer: string, nowMs: number) {
     return this.#failures.get(peer)?.filter(({ atMs }) => nowMs - atMs < AVOID_MS) ?? []
   }
 
@@ -246,31 +253,33 @@ export class RelayTable {
     const regionsInUse = [...this.circuits.values()].map(
       ({ relay }) => this.#offers.get(relay)?.region,
     )
-    const failures = this.#failuresOf(peer, nowMs)
+    const failures = this.#recentFailures(peer, nowMs)
 
     // After a failure, claims no longer count. Otherwise every relay that lies would be tried
     // before the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
     const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
-      const secondHop = routes.find((each) => each.peer === peer)
+      const secondHop = routes.find((route) => route.peer === peer)
       if (secondHop === undefined) {
         return []
       }
 
-      const failure = failures.findLastIndex(({ id }) => id === endpointOf(relay).id)
       const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
       const latencyMs = directMs + secondHop.directMs
       const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
-      const reliability = this.recordOf(relay).reputation
+      const reliability = this.getRelayRecord(relay).reputation
       const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
-      const diverse = Number(!regionsInUse.includes(region))
+
+      // This is -1, and so sorts first, for a relay that has not failed.
+      const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(relay).id)
+      const diverse = regionsInUse.includes(region) ? 0 : 1
       const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
 
-      return { relay, failure, score, preference: preferences[strategy] }
+      return { relay, failureIndex, score, preference: preferences[strategy] }
     })
 
     const [best] = rated.sort(
-      (a, b) => a.failure - b.failure || b.preference - a.preference || b.score - a.score,
+      (a, b) => a.failureIndex - b.failureIndex || b.preference - a.preference || b.score - a.score,
     )
     if (best !== undefined) {
       this.circuits.set(peer, this.newRoute(best.relay))

@@ -17,7 +17,7 @@ const ALERT_SUBJECTS_MAX = 8
 /** Maximum number of retained alerts. Beyond that, the oldest alert that has ended is dropped. */
 const ALERTS_MAX = 50
 
-export interface Raised {
+export interface RaisedAlert {
   readonly name: string
   /**
    * Alerts with the same name but different subjects are tracked separately, so that one cannot
@@ -56,19 +56,25 @@ export class Alerts {
     this.all = stored
   }
 
-  raise({ name, subject = '', text, forMs }: Raised, nowMs: number): void {
-    const named = this.all.filter((alert) => alert.name === name && nowMs < alert.untilMs)
-    const active = named.find((alert) => alert.subject === subject) ?? named[ALERT_SUBJECTS_MAX - 1]
-    if (active !== undefined) {
-      Object.assign(active, { text, untilMs: nowMs + forMs })
+  raise({ name, subject = '', text, forMs }: RaisedAlert, nowMs: number): void {
+    const untilMs = nowMs + forMs
+
+    // An active alert is extended. Once a name has too many subjects, its newest alert stands in
+    // for all further ones.
+    const active = this.all.filter((alert) => alert.name === name && nowMs < alert.untilMs)
+    const sameSubject = active.find((alert) => alert.subject === subject)
+    const existing = sameSubject ?? active[ALERT_SUBJECTS_MAX - 1]
+    if (existing !== undefined) {
+      existing.text = text
+      existing.untilMs = untilMs
       return
     }
 
-    this.all.push({ name, subject, text, sinceMs: nowMs, untilMs: nowMs + forMs })
+    this.all.push({ name, subject, text, sinceMs: nowMs, untilMs })
 
-    const oldest = this.all.findIndex(({ untilMs }) => untilMs <= nowMs)
-    if (this.all.length > ALERTS_MAX && oldest >= 0) {
-      this.all.splice(oldest, 1)
+    const oldestEnded = this.all.findIndex((alert) => alert.untilMs <= nowMs)
+    if (this.all.length > ALERTS_MAX && oldestEnded >= 0) {
+      this.all.splice(oldestEnded, 1)
     }
   }
 
@@ -79,12 +85,15 @@ export class Alerts {
   takeDue(nowMs: number): { readonly notice: Notice; accepted(): void }[] {
     const due = this.all.filter((alert) => dueAtMs(alert, nowMs) <= nowMs)
     return due.map((alert) => {
-      const notice = noticeOf(alert, nowMs)
+      const notice = createNotice(alert, nowMs)
       alert.triedAtMs = nowMs
-      return {
-        notice,
-        accepted: () => void Object.assign(alert, { notifiedAtMs: nowMs, triedAtMs: undefined }),
+
+      const accepted = () => {
+        alert.notifiedAtMs = nowMs
+        alert.triedAtMs = undefined
       }
+
+      return { notice, accepted }
     })
   }
 
@@ -107,8 +116,12 @@ function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: nu
   return notifiedAtMs === undefined ? sinceMs : Math.min(untilMs, notifiedAtMs + ALERT_REPEAT_MS)
 }
 
-function noticeOf({ name, text, sinceMs, untilMs, notifiedAtMs }: Alert, nowMs: number): Notice {
-  const state = nowMs >= untilMs ? 'ended' : notifiedAtMs === undefined ? 'started' : 'continues'
+function createNotice(
+  { name, text, sinceMs, untilMs, notifiedAtMs }: Alert,
+  nowMs: number,
+): Notice {
+  const activeState = notifiedAtMs === undefined ? 'started' : 'continues'
+  const state = nowMs >= untilMs ? 'ended' : activeState
   const details = state === 'ended' ? `Its last message was: ${text}` : text
   return { text: `Waypost alert "${name}" ${state}. ${details}`, alert: name, state, sinceMs }
 }

@@ -44,7 +44,7 @@ export interface Vote {
  * Returns the key of the attempt's row in the table. The key is the same whichever end reports the
  * attempt.
  */
-export function pairOf({ ends }: Attempt): string {
+export function attemptPairKey({ ends }: Attempt): string {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
     .sort()
@@ -59,10 +59,13 @@ export function kindsByProvider(
   pairs: readonly string[],
 ): ReadonlyMap<number, ReadonlySet<string>> {
   const kinds = new Map<number, Set<string>>()
+  const add = (provider: number, kind: string) => {
+    const known = kinds.get(provider) ?? new Set()
+    kinds.set(provider, known.add(kind))
+  }
+
   for (const pair of pairs) {
     const [one, oneNat, other, otherNat] = pair.split(' ')
-    const add = (provider: number, kind: string) =>
-      kinds.set(provider, (kinds.get(provider) ?? new Set()).add(kind))
     add(Number(one), `${oneNat} ${other} ${otherNat}`)
     add(Number(other), `${otherNat} ${one} ${oneNat}`)
   }
@@ -86,9 +89,8 @@ export function withVote(
     return votes
   }
 
-  return [...votes.filter((vote) => !isReplaced(vote)), { prefixes, opened, atMs: nowMs }].slice(
-    -ATTEMPT_VOTES_MAX,
-  )
+  const remaining = votes.filter((vote) => !isReplaced(vote))
+  return [...remaining, { prefixes, opened, atMs: nowMs }].slice(-ATTEMPT_VOTES_MAX)
 }
 
 /**
@@ -96,16 +98,20 @@ export function withVote(
  * attempts. Returns 0 if they do not justify it now.
  */
 export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): number {
-  const weightOf = (some: readonly Vote[]) =>
-    some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)
-  const weight = weightOf(votes)
+  const weight = decayedWeight(votes, nowMs)
   if (weight < RARELY_WORKING_ATTEMPTS_MIN) {
     return 0
   }
 
-  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight) {
+  const successes = votes.filter(({ opened }) => opened)
+  if (decayedWeight(successes, nowMs) >= RARELY_WORKING_BELOW_SHARE * weight) {
     return 0
   }
 
   return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / RARELY_WORKING_ATTEMPTS_MIN)
+}
+
+/** A new vote weighs 1, and its weight halves every `ATTEMPT_HALF_LIFE_MS`. */
+function decayedWeight(votes: readonly Vote[], nowMs: number): number {
+  return votes.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)
 }

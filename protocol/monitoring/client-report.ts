@@ -69,10 +69,8 @@ export type ClientCounts = Partial<Record<ClientCountName, number>>
 
 /** Returns a counter, capped so that one dishonest client cannot distort the totals. */
 export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
-  return Math.min(
-    counts[name] ?? 0,
-    name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX,
-  )
+  const max = name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX
+  return Math.min(counts[name] ?? 0, max)
 }
 
 /** A link as one end sees it. */
@@ -154,32 +152,34 @@ export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
     throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
   }
 
-  const to = new Writer()
+  const writer = new Writer()
   const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (telemetry ? HAS_TELEMETRY : 0)
-  headCodec.write({ ...report, flags }, to)
+  headCodec.write({ ...report, flags }, writer)
 
   if (counts !== undefined) {
-    countsCodec.write(counts, to)
+    countsCodec.write(counts, writer)
   }
 
   if (telemetry !== undefined) {
-    telemetryCodec.write(telemetry, to)
+    telemetryCodec.write(telemetry, writer)
   }
 
-  linksCodec.write(links, to)
-  return to.done()
+  linksCodec.write(links, writer)
+  return writer.done()
 }
 
 /** This is not part of one codec with `encodeReport`, so that pages do not download it. */
 export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
   return unlessMalformed(() => {
-    const from = new Reader(bytes)
-    const { flags, ...messages } = headCodec.read(from)
-    const counts = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
-    const telemetry = (flags & HAS_TELEMETRY) !== 0 && { telemetry: telemetryCodec.read(from) }
-    const links = linksCodec.read(from)
+    const reader = new Reader(bytes)
+    const { flags, delivered, failed } = headCodec.read(reader)
+    const has = (flag: number) => (flags & flag) !== 0
 
-    return { native: (flags & NATIVE) !== 0, ...messages, ...counts, ...telemetry, links }
+    const counts = has(HAS_COUNTS) ? { counts: countsCodec.read(reader) } : {}
+    const telemetry = has(HAS_TELEMETRY) ? { telemetry: telemetryCodec.read(reader) } : {}
+    const links = linksCodec.read(reader)
+
+    return { native: has(NATIVE), delivered, failed, ...counts, ...telemetry, links }
   })
 }
 
@@ -189,9 +189,9 @@ export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
  * random enough.
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
-  const word = (id: Uint8Array) =>
+  const lastWord = (id: Uint8Array) =>
     new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)
   // The multiplication scrambles the order. With XOR alone, peers with similar ids would all report
   // the links among themselves.
-  return Math.imul(word(ours) ^ word(theirs), 0x9e37_79b1) >>> 0
+  return Math.imul(lastWord(ours) ^ lastWord(theirs), 0x9e37_79b1) >>> 0
 }

@@ -1,6 +1,6 @@
-// A client's condition: its status, and the backlog in its priority queues. The client judges
-// itself, and tells one of its rooms whenever the result changes. A healthy client without a
-// backlog therefore sends nothing. See README.md.
+// A client's condition is its status, and the backlog in its priority queues. The client evaluates
+// its own condition, and reports it to one of its rooms whenever it changes. A healthy client
+// without a backlog therefore sends nothing. See README.md.
 
 import * as t from '../core/base/codec.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
@@ -26,18 +26,18 @@ export interface Observations {
   readonly queueDepth: QueueDepth
 }
 
-interface Limits {
+interface HealthLimits {
   readonly success: number
   readonly roundTripMs: number
   readonly loss: number
 }
 
-export const HEALTHY: Limits = {
+export const HEALTHY: HealthLimits = {
   success: 0.95,
   roundTripMs: ROUND_TRIP_HEALTHY_MS,
   loss: LOSS_HEALTHY,
 }
-export const DEGRADED: Limits = { success: 0.8, roundTripMs: 1_500, loss: 0.2 }
+export const DEGRADED: HealthLimits = { success: 0.8, roundTripMs: 1_500, loss: 0.2 }
 /** The success rate is ignored if it is based on fewer messages than this. */
 export const SUCCESS_MESSAGES_MIN = 20
 
@@ -50,7 +50,7 @@ export const EMPTY_QUEUES: QueueDepth = { critical: 0, high: 0, normal: 0, low: 
 /** The condition of a member that has sent none. */
 export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
 
-/** The first byte of a condition. That of a periodic report is lower. */
+/** The first byte of a condition. The first byte of a periodic report is always lower. */
 const CONDITION_TAG = 8
 
 export const conditionCodec: t.Codec<Condition> = t.mapped(
@@ -76,7 +76,7 @@ export function totalDepth(queueDepth: QueueDepth): number {
 }
 
 /** Only half of the links must be within the limits, because a bad link has two ends. */
-function isWithin(limits: Limits, { delivered, failed, links }: Observations): boolean {
+function isWithin(limits: HealthLimits, { delivered, failed, links }: Observations): boolean {
   const messages = delivered + failed
   const isDelivering = messages < SUCCESS_MESSAGES_MIN || delivered / messages >= limits.success
   const badLinks = links.filter(
@@ -86,7 +86,7 @@ function isWithin(limits: Limits, { delivered, failed, links }: Observations): b
   return isDelivering && 2 * badLinks.length <= links.length
 }
 
-export function conditionOf(observations: Observations): Condition {
+export function evaluateCondition(observations: Observations): Condition {
   const hasBacklog = totalDepth(observations.queueDepth) >= BACKLOG_MIN
   const queueDepth = hasBacklog ? observations.queueDepth : EMPTY_QUEUES
 
@@ -105,7 +105,7 @@ function differs(sent: Condition, current: Condition): boolean {
 
 /** Decides when a client sends its condition. */
 export class ConditionUpdates {
-  /** What the edge has been told last. */
+  /** The condition that was last sent to the edge. */
   #sent = NORMAL
   #paidUntilMs = FULL
 
@@ -119,7 +119,8 @@ export class ConditionUpdates {
     everyMs: number,
     nowMs: number,
   ): 'send' | 'wait' | 'unchanged' {
-    if (!differs(this.#sent, current) && !(repeat && differs(NORMAL, current))) {
+    const isDue = differs(this.#sent, current) || (repeat && differs(NORMAL, current))
+    if (!isDue) {
       return 'unchanged'
     }
 

@@ -3,13 +3,13 @@
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import {
-  countOf,
-  countsOf,
-  labelsOf,
-  percentileOf,
-  ratesOf,
-  regionsOf,
-  shareOf,
+  computeRates,
+  fractionOrNull,
+  listCounts,
+  listLabels,
+  listRegions,
+  readCount,
+  readPercentile,
 } from './metrics.ts'
 
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
@@ -51,56 +51,78 @@ interface Check {
 }
 
 const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
-const inRegion = (rank: string, region = 'unknown') =>
-  region === 'unknown'
-    ? ' among clients whose region is unknown'
-    : ` in the ${rank} region, ${region}`
+
+function inRegion(rank: 'slowest' | 'worst', region = 'unknown'): string {
+  if (region === 'unknown') {
+    return ' among clients whose region is unknown'
+  }
+
+  return ` in the ${rank} region, ${region}`
+}
+
+/** Sorts the items for which a flag is true before those for which it is false. */
+function trueFirst(a: boolean, b: boolean): number {
+  if (a === b) {
+    return 0
+  }
+
+  return a ? -1 : 1
+}
 
 const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
     goal: `below ${percent(GOALS.errors)} of requests`,
     advice:
       "Check /health and the Worker's logs. If this began with a deploy, undo it (on Cloudflare: `npx wrangler rollback`).",
-    find: errors,
+    find: checkErrors,
   },
   'edge latency': {
     goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
     advice:
       'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
     needsCloudflare: true,
-    find: edgeLatency,
+    find: checkEdgeLatency,
   },
   availability: {
     goal: `at least ${percent(GOALS.availability)}`,
     advice:
       'To stay online during an outage, pass `connect()` a second edge that runs on another account or server.',
-    find: availability,
+    find: checkAvailability,
   },
   'link latency': {
     goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
     advice:
       'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
-    find: linkLatency,
+    find: checkLinkLatency,
   },
   loss: {
     goal: `below ${percent(GOALS.loss)} of messages`,
     advice:
       'These messages timed out, were rejected, or were on their way when the recipient disappeared. Some may still have arrived. Check the refusals and client errors.',
-    find: loss,
+    find: checkLoss,
   },
   partitions: {
     goal: 'no partitioned rooms',
     advice:
       'Some members of a room have no links to the others. Check the topology on the Network page.',
-    find: partitions,
+    find: checkPartitions,
   },
 }
 
-export function goalsOf(metrics: Metrics): Goal[] {
+function goalState(finding: Finding | undefined): Goal['state'] {
+  if (finding === undefined) {
+    return 'unknown'
+  }
+
+  return finding.isMet ? 'met' : 'missed'
+}
+
+/** Compares the metrics with every goal. */
+export function evaluateGoals(metrics: Metrics): Goal[] {
   return Object.entries(CHECKS).map(([name, { goal, advice, needsCloudflare = false, find }]) => {
-    const { value = '', isMet, isAlarming = false } = find(metrics) ?? {}
-    const state = isMet === undefined ? 'unknown' : isMet ? 'met' : 'missed'
-    return { name, goal, value, state, advice, isAlarming, needsCloudflare }
+    const finding = find(metrics)
+    const { value = '', isAlarming = false } = finding ?? {}
+    return { name, goal, value, state: goalState(finding), advice, isAlarming, needsCloudflare }
   })
 }
 
@@ -108,7 +130,7 @@ export function goalsOf(metrics: Metrics): Goal[] {
  * A minute counts as an outage only if many clients lost their connection during it, because
  * individual clients lose their network all the time.
  */
-export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= ALERT_EVENTS_MIN
+export const isOutage = (minute: Metrics) => readCount(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
 /**
  * Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and
@@ -116,34 +138,51 @@ export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= A
  */
 export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
   const wasOutage = minutes.some(isOutage)
-  return Object.entries(CHECKS).flatMap(([name, { goal, advice, find }]) => {
-    const found =
-      name !== 'availability' ? find(recent) : wasOutage ? find(sumMetrics(minutes)) : undefined
-    return found?.isAlarming
-      ? [{ name, text: `${found.value}. The goal is ${goal}. ${advice}` }]
-      : []
-  })
+  const alerts: { name: string; text: string }[] = []
+
+  for (const [name, { goal, advice, find }] of Object.entries(CHECKS)) {
+    const isHourly = name === 'availability'
+    if (isHourly && !wasOutage) {
+      continue
+    }
+
+    const finding = find(isHourly ? sumMetrics(minutes) : recent)
+    if (finding?.isAlarming) {
+      alerts.push({ name, text: `${finding.value}. The goal is ${goal}. ${advice}` })
+    }
+  }
+
+  return alerts
 }
 
-function errors(metrics: Metrics): Finding | undefined {
-  const share = ratesOf(metrics).errors
+function checkErrors(metrics: Metrics): Finding | undefined {
+  const share = computeRates(metrics).errors
   if (share === null) {
     return undefined
   }
 
-  const [[route] = [], [objectClass] = [], [region] = []] = (
-    ['failedRoute', 'failedClass', 'errors'] as const
-  ).map((kind) => countsOf(metrics, kind)[0])
-  const causes = [
-    route && `, mostly at ${route}`,
-    region !== undefined && region !== 'unknown' && `, mostly in ${region}`,
-    share > 0 && objectClass && `. Calls to ${objectClass} are failing`,
-  ]
+  const mostFrequent = (kind: string) => listCounts(metrics, kind)[0]?.[0]
+  const route = mostFrequent('failedRoute')
+  const region = mostFrequent('errors')
+  const objectClass = mostFrequent('failedClass')
+
+  let value = `${percent(share)} of requests failed`
+  if (route) {
+    value += `, mostly at ${route}`
+  }
+
+  if (region !== undefined && region !== 'unknown') {
+    value += `, mostly in ${region}`
+  }
+
+  if (share > 0 && objectClass) {
+    value += `. Calls to ${objectClass} are failing`
+  }
 
   return {
-    value: `${percent(share)} of requests failed${causes.filter(Boolean).join('')}`,
+    value,
     isMet: share < GOALS.errors,
-    isAlarming: share >= THRESHOLDS.errors && countOf(metrics, 'errors') >= ALERT_EVENTS_MIN,
+    isAlarming: share >= THRESHOLDS.errors && readCount(metrics, 'errors') >= ALERT_EVENTS_MIN,
   }
 }
 
@@ -153,40 +192,49 @@ function errors(metrics: Metrics): Finding | undefined {
  */
 function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
   const all = labels.map((label) => {
-    const { ms, samples } = percentileOf(metrics, kind, 0.95, label)
+    const { ms, samples } = readPercentile(metrics, kind, 0.95, label)
     return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
   })
 
-  return all.sort(
-    (a, b) => Number(b.hasEnoughSamples) - Number(a.hasEnoughSamples) || b.ms - a.ms,
-  )[0]
+  all.sort((a, b) => trueFirst(a.hasEnoughSamples, b.hasEnoughSamples) || b.ms - a.ms)
+  return all[0]
 }
 
-function edgeLatency(metrics: Metrics): Finding | undefined {
-  const worst = slowest(metrics, 'edgeRtt', labelsOf(metrics, 'edgeRtt'))
-  return (
-    worst && {
-      value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
-      isMet: worst.ms < GOALS.edgeRttMs,
-      isAlarming: worst.hasEnoughSamples && worst.ms >= THRESHOLDS.edgeRttMs,
-    }
+function checkEdgeLatency(metrics: Metrics): Finding | undefined {
+  const worst = slowest(metrics, 'edgeRtt', listLabels(metrics, 'edgeRtt'))
+  if (worst === undefined) {
+    return undefined
+  }
+
+  return {
+    value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
+    isMet: worst.ms < GOALS.edgeRttMs,
+    isAlarming: worst.hasEnoughSamples && worst.ms >= THRESHOLDS.edgeRttMs,
+  }
+}
+
+function checkLinkLatency(metrics: Metrics): Finding | undefined {
+  // A link's label names the regions of its two ends.
+  const isWithinOneRegion = (label: string) => new Set(label.split('/')).size === 1
+  const worst = slowest(
+    metrics,
+    'linkRtt',
+    listLabels(metrics, 'linkRtt').filter(isWithinOneRegion),
   )
+  if (worst === undefined) {
+    return undefined
+  }
+
+  const [region] = worst.label.split('/')
+  return {
+    value: `The p95 is ${worst.ms} ms${inRegion('slowest', region)}`,
+    isMet: worst.ms < GOALS.linkRttMs,
+    isAlarming: false,
+  }
 }
 
-function linkLatency(metrics: Metrics): Finding | undefined {
-  const inside = labelsOf(metrics, 'linkRtt').filter((pair) => new Set(pair.split('/')).size === 1)
-  const worst = slowest(metrics, 'linkRtt', inside)
-  return (
-    worst && {
-      value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label.split('/')[0])}`,
-      isMet: worst.ms < GOALS.linkRttMs,
-      isAlarming: false,
-    }
-  )
-}
-
-function availability(metrics: Metrics): Finding | undefined {
-  const share = ratesOf(metrics).availability
+function checkAvailability(metrics: Metrics): Finding | undefined {
+  const share = computeRates(metrics).availability
   if (share === null) {
     return undefined
   }
@@ -198,24 +246,22 @@ function availability(metrics: Metrics): Finding | undefined {
   }
 }
 
-function loss(metrics: Metrics): Finding | undefined {
-  const regions = regionsOf(metrics).flatMap((region) => {
-    const share = ratesOf(metrics, region).loss
-    const hasEnoughSamples = countOf(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
+function checkLoss(metrics: Metrics): Finding | undefined {
+  const regions = listRegions(metrics).flatMap((region) => {
+    const share = computeRates(metrics, region).loss
+    const hasEnoughSamples = readCount(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
     return share === null
       ? []
       : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
   })
 
-  const [worst] = regions.sort(
-    (a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share,
-  )
+  const [worst] = regions.sort((a, b) => trueFirst(a.isAlarming, b.isAlarming) || b.share - a.share)
   if (worst === undefined) {
     return undefined
   }
 
-  const failed = countOf(metrics, 'undelivered', worst.region)
-  const all = failed + countOf(metrics, 'delivered', worst.region)
+  const failed = readCount(metrics, 'undelivered', worst.region)
+  const all = failed + readCount(metrics, 'delivered', worst.region)
   const where =
     regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
 
@@ -226,14 +272,14 @@ function loss(metrics: Metrics): Finding | undefined {
   }
 }
 
-function partitions(metrics: Metrics): Finding | undefined {
-  const split = countOf(metrics, 'rooms', 'split')
-  const share = shareOf(split, countOf(metrics, 'rooms'))
+function checkPartitions(metrics: Metrics): Finding | undefined {
+  const split = readCount(metrics, 'rooms', 'split')
+  const share = fractionOrNull(split, readCount(metrics, 'rooms'))
   if (share === null) {
     return undefined
   }
 
-  const diameter = Math.max(0, ...labelsOf(metrics, 'diameter').map(Number))
+  const diameter = Math.max(0, ...listLabels(metrics, 'diameter').map(Number))
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
     isMet: split === 0,

@@ -8,7 +8,7 @@ import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSALS } from '../mail/frames.ts'
 import { DEGRADED, HEALTHY, SUCCESS_MESSAGES_MIN, totalDepth } from './condition.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
-import { countOf, countsOf, labelsOf, percentileOf, shareOf } from './metrics.ts'
+import { fractionOrNull, listCounts, listLabels, readCount, readPercentile } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'
 
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
@@ -48,52 +48,41 @@ export interface NetworkMetrics {
 }
 
 export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
-  ReturnType<typeof trafficOf> &
-  ReturnType<typeof linksOf>
-export type NetworkHealth = ReturnType<typeof healthOf>
-export type MailStats = ReturnType<typeof mailStatsOf>
-export type QueueStats = ReturnType<typeof backlogOf> & {
+  ReturnType<typeof summarizeTraffic> &
+  ReturnType<typeof summarizeLinks>
+export type NetworkHealth = ReturnType<typeof computeHealth>
+export type MailStats = ReturnType<typeof computeMailStats>
+export type QueueStats = ReturnType<typeof computeBacklog> & {
   readonly mail: MailStats & { readonly staleMsMax: number }
 }
 
 export const healthWindowMs = (everyMs: number) =>
   Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
 
-export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number) {
+export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: number) {
   const { roomSum, mailboxSum, shardSum, minutes } = network
   const windowMs = healthWindowMs(everyMs)
   const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
   const counts = sumMetrics(recent.map((minute) => minute.counts))
-  const { regions, statuses, unlisted } = distinctPeers(network.rooms, nowMs)
-  const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
+  const { peers, peerStatus, peersByRegion, unlisted } = countPeers(network.rooms, nowMs)
 
-  for (const status of statuses.values()) {
-    peerStatus[status]++
-  }
-
-  const peers = regions.size + unlisted
-  const peersByRegion: Metrics = {}
-
-  for (const region of regions.values()) {
-    addMetric(peersByRegion, region)
-  }
-
-  addMetric(peersByRegion, 'unknown', unlisted)
   const { sources: rooms = 0, size: members = 0, oneSided = 0 } = roomSum
   const links = {
-    ...linksOf(roomSum),
+    ...summarizeLinks(roomSum),
     oneSided,
-    p95RttMs: percentileOf(roomSum, 'linkRtt', 0.95).ms,
+    p95RttMs: readPercentile(roomSum, 'linkRtt', 0.95).ms,
   }
 
   const deliveries = {
-    delivered: countOf(counts, 'delivered'),
-    failed: countOf(counts, 'undelivered'),
+    delivered: readCount(counts, 'delivered'),
+    failed: readCount(counts, 'undelivered'),
   }
   const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
+
   const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
   const { dropped = 0, dhtGets: gets = 0, dhtFound: found = 0, dhtPuts: puts = 0 } = counts
-  const top = (kind: string) => Object.fromEntries(countsOf(counts, kind).slice(0, REFUSALS_SHOWN))
+  const top = (kind: string) =>
+    Object.fromEntries(listCounts(counts, kind).slice(0, REFUSALS_SHOWN))
 
   return {
     atMs: nowMs,
@@ -103,39 +92,63 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     peers,
     peerStatus,
     rooms,
-    meshes: { groups: countOf(roomSum, 'groups'), members: countOf(roomSum, 'groupMembers') },
+    meshes: { groups: readCount(roomSum, 'groups'), members: readCount(roomSum, 'groupMembers') },
     links,
-    traffic: { windowMs, ...trafficOf(counts), dropped, successRate: successRate(deliveries) },
+    traffic: {
+      windowMs,
+      ...summarizeTraffic(counts),
+      dropped,
+      successRate: successRate(deliveries),
+    },
     regions: peersByRegion,
     refusals: top('refused'),
     dht: { shards, splits, records, bytes, gets, found, puts, refusals: top('dhtRefused') },
-    backlog: backlogOf(roomSum),
-    consensus: consensusOf(counts),
+    backlog: computeBacklog(roomSum),
+    consensus: summarizeConsensus(counts),
     mail: {
-      mailboxes: countOf(mailboxSum, 'sources'),
-      messages: countOf(mailboxSum, 'depth'),
-      bytes: countOf(mailboxSum, 'bytes'),
+      mailboxes: readCount(mailboxSum, 'sources'),
+      messages: readCount(mailboxSum, 'depth'),
+      bytes: readCount(mailboxSum, 'bytes'),
     },
-    history: historyOf(network, members === 0 ? 1 : peers / members, everyMs, nowMs),
+    history: buildHistory(network, members === 0 ? 1 : peers / members, everyMs, nowMs),
   }
 }
 
-function consensusOf({ ballots = 0, votes = 0, decisions = 0, decisionMs = 0 }: Metrics) {
+/** Counts the distinct peers, in total, by status and by region. */
+function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
+  const { regions, statuses, unlisted } = distinctPeers(rooms, nowMs)
+
+  const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
+  for (const status of statuses.values()) {
+    peerStatus[status]++
+  }
+
+  const peersByRegion: Metrics = {}
+  for (const region of regions.values()) {
+    addMetric(peersByRegion, region)
+  }
+
+  addMetric(peersByRegion, 'unknown', unlisted)
+
+  return { peers: regions.size + unlisted, peerStatus, peersByRegion, unlisted }
+}
+
+function summarizeConsensus({ ballots = 0, votes = 0, decisions = 0, decisionMs = 0 }: Metrics) {
   return {
     decisions,
     meanDecisionMs: decisions === 0 ? null : Math.round(decisionMs / decisions),
-    participation: shareOf(votes, ballots),
+    participation: fractionOrNull(votes, ballots),
   }
 }
 
-const linksOf = (gauges: Metrics) => ({
-  direct: countOf(gauges, 'links', 'direct'),
-  relay: countOf(gauges, 'links', 'relay'),
-  medianRttMs: percentileOf(gauges, 'linkRtt', 0.5).ms,
+const summarizeLinks = (gauges: Metrics) => ({
+  direct: readCount(gauges, 'links', 'direct'),
+  relay: readCount(gauges, 'links', 'relay'),
+  medianRttMs: readPercentile(gauges, 'linkRtt', 0.5).ms,
 })
 
-function trafficOf(counts: Metrics, divisor = 1) {
-  const count = (kind: string) => Math.round(countOf(counts, kind) / divisor)
+function summarizeTraffic(counts: Metrics, divisor = 1) {
+  const count = (kind: string) => Math.round(readCount(counts, kind) / divisor)
   return { messages: count('messages'), bytes: count('bytes'), refused: count('refused') }
 }
 
@@ -148,7 +161,7 @@ function trafficOf(counts: Metrics, divisor = 1) {
  * Gauges are stored only together with counts, so they can be a period old. The last point uses the
  * current gauges instead, which makes it agree with the rest of the health.
  */
-function historyOf(
+function buildHistory(
   { minutes, roomSum }: NetworkMetrics,
   peersPerMember: number,
   everyMs: number,
@@ -158,20 +171,25 @@ function historyOf(
   const spanMs = spanOfReportsMs(everyMs)
   const points: HistoryPoint[] = []
 
-  for (let atMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY; atMs <= nowMs; atMs += MINUTE_MS) {
+  const firstAtMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY
+
+  for (let atMs = firstAtMs; atMs <= nowMs; atMs += MINUTE_MS) {
     const isWithin = (ms: number) => (minute: Minute) =>
       minute.atMs <= atMs && minute.atMs > atMs - ms
+
     const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
-    const gauges = atMs + MINUTE_MS > nowMs ? roomSum : stored
+    const isCurrentMinute = atMs + MINUTE_MS > nowMs
+    const gauges = isCurrentMinute ? roomSum : stored
     const counts = sumMetrics(minutes.filter(isWithin(spanMs)).map((minute) => minute.counts))
+
     const { size = 0, sources: rooms = 0 } = gauges
     const peers = Math.round(size * peersPerMember)
     points.push({
       atMs,
       peers,
       rooms,
-      ...trafficOf(counts, spanMs / MINUTE_MS),
-      ...linksOf(gauges),
+      ...summarizeTraffic(counts, spanMs / MINUTE_MS),
+      ...summarizeLinks(gauges),
     })
   }
 
@@ -191,39 +209,54 @@ export function evaluateHealth(evidence: Evidence): {
   readonly status: HealthStatus
   readonly reasons: string[]
 } {
-  const { hasReports, delivered, failed, medianRttMs, p95RttMs } = evidence
+  const { hasReports, medianRttMs, p95RttMs } = evidence
   if (!hasReports) {
     return { status: 'unknown', reasons: ['No room has reported recently.'] }
   }
 
-  const success = successRate(evidence)
+  const success = successRate(evidence) ?? 1
   const isSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS || (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
-  const isDegraded = isSlow || (success ?? 1) < HEALTHY.success
-  const targets = isSlow ? ` (targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms)` : ''
-  const reasons = [
-    success === null
-      ? `Peers reported ${delivered + failed} messages, too few to evaluate the delivery rate.`
-      : // Rounded down, so that only complete success reads 100 %.
-        `${Math.floor(success * 1_000) / 10} % of the ${delivered + failed} messages that peers reported were delivered.`,
-    medianRttMs === null
-      ? 'No link has reported its round-trip time.'
-      : `Links are ${isSlow ? 'slow' : 'fast'}: median ${medianRttMs} ms, p95 ${p95RttMs} ms${targets}.`,
-  ]
+  const reasons = [describeDelivery(evidence), describeLatency(evidence, isSlow)]
 
-  return {
-    status: (success ?? 1) < DEGRADED.success ? 'unhealthy' : isDegraded ? 'degraded' : 'healthy',
-    reasons,
+  if (success < DEGRADED.success) {
+    return { status: 'unhealthy', reasons }
   }
+
+  const isDegraded = isSlow || success < HEALTHY.success
+  return { status: isDegraded ? 'degraded' : 'healthy', reasons }
 }
 
+function describeDelivery(evidence: Evidence): string {
+  const messages = evidence.delivered + evidence.failed
+  const success = successRate(evidence)
+  if (success === null) {
+    return `Peers reported ${messages} messages, too few to evaluate the delivery rate.`
+  }
+
+  // Rounded down, so that only complete success reads 100 %.
+  const percent = Math.floor(success * 1_000) / 10
+  return `${percent} % of the ${messages} messages that peers reported were delivered.`
+}
+
+function describeLatency({ medianRttMs, p95RttMs }: Evidence, isSlow: boolean): string {
+  if (medianRttMs === null) {
+    return 'No link has reported its round-trip time.'
+  }
+
+  const measured = `median ${medianRttMs} ms, p95 ${p95RttMs} ms`
+  const targets = `targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms`
+  return isSlow ? `Links are slow: ${measured} (${targets}).` : `Links are fast: ${measured}.`
+}
+
+/** Returns null if there are too few messages to tell. */
 function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
 
 /** Returns what waits in the priority queues of all clients, from the sum of the rooms' gauges. */
-export function backlogOf(roomSum: Metrics) {
-  const queueDepth = byKey(PRIORITIES, (priority) => countOf(roomSum, 'queued', priority))
-  const backloggedPeers = countOf(roomSum, 'backlogged')
+export function computeBacklog(roomSum: Metrics) {
+  const queueDepth = byKey(PRIORITIES, (priority) => readCount(roomSum, 'queued', priority))
+  const backloggedPeers = readCount(roomSum, 'backlogged')
   return { depth: totalDepth(queueDepth), queueDepth, backloggedPeers }
 }
 
@@ -232,20 +265,20 @@ function byKey<Key extends string, Value>(keys: readonly Key[], value: (key: Key
 }
 
 /** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
-export function mailStatsOf(sum: Metrics, nowMs: number) {
-  const flowOf = (priority?: Priority) => ({
-    depth: countOf(sum, 'depth', priority),
-    accepted: countOf(sum, 'accepted', priority),
-    delivered: countOf(sum, 'delivered', priority),
-    acknowledged: countOf(sum, 'acknowledged', priority),
-    expired: countOf(sum, 'expired', priority),
+export function computeMailStats(sum: Metrics, nowMs: number) {
+  const countMessages = (priority?: Priority) => ({
+    depth: readCount(sum, 'depth', priority),
+    accepted: readCount(sum, 'accepted', priority),
+    delivered: readCount(sum, 'delivered', priority),
+    acknowledged: readCount(sum, 'acknowledged', priority),
+    expired: readCount(sum, 'expired', priority),
   })
 
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
 
   // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
   // within an hour.
-  const hours = labelsOf(sum, 'oldestHour').map(Number)
+  const hours = listLabels(sum, 'oldestHour').map(Number)
   const ageSince = (hour: number) =>
     hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
   const ages = {
@@ -255,8 +288,8 @@ export function mailStatsOf(sum: Metrics, nowMs: number) {
 
   return {
     mailboxes,
-    total: { ...flowOf(), bytes, ...ages, known, refused: countOf(sum, 'refused') },
-    priorities: byKey(PRIORITIES, flowOf),
-    refused: byKey([...MAIL_REFUSALS], (reason) => countOf(sum, 'refused', reason)),
+    total: { ...countMessages(), bytes, ...ages, known, refused: readCount(sum, 'refused') },
+    priorities: byKey(PRIORITIES, countMessages),
+    refused: byKey([...MAIL_REFUSALS], (reason) => readCount(sum, 'refused', reason)),
   }
 }

@@ -22,8 +22,8 @@ export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, m
  * Returns a percentile for one label or for all labels. A `share` of 0.95 gives the p95. `ms` is
  * null if there are no samples.
  */
-export function percentileOf(metrics: Metrics, kind: Histogram, share: number, label?: string) {
-  const buckets = countsOf(metrics, label === undefined ? kind : `${kind} ${label}`)
+export function readPercentile(metrics: Metrics, kind: Histogram, share: number, label?: string) {
+  const buckets = listCounts(metrics, label === undefined ? kind : `${kind} ${label}`)
     .map(([name, count]) => ({ bucket: Number(name.split(' ').at(-1)), count }))
     .sort((a, b) => a.bucket - b.bucket)
   const samples = buckets.reduce((sum, { count }) => sum + count, 0)
@@ -31,9 +31,8 @@ export function percentileOf(metrics: Metrics, kind: Histogram, share: number, l
 
   for (const { bucket, count } of buckets) {
     seen += count
-    const middleMs = bucket === 0 ? 1 : FIRST_BUCKET_MS * BUCKET_GROWTH ** (bucket - 0.5)
-
     if (seen >= samples * share) {
+      const middleMs = bucket === 0 ? 1 : FIRST_BUCKET_MS * BUCKET_GROWTH ** (bucket - 0.5)
       return { ms: Math.round(middleMs), samples }
     }
   }
@@ -42,7 +41,7 @@ export function percentileOf(metrics: Metrics, kind: Histogram, share: number, l
 }
 
 /** Returns the labels and values of one kind of metric, largest value first. */
-export function countsOf(metrics: Metrics, kind: string): [label: string, count: number][] {
+export function listCounts(metrics: Metrics, kind: string): [label: string, count: number][] {
   return Object.entries(metrics)
     .filter(([name]) => name.startsWith(`${kind} `))
     .map(([name, count]): [string, number] => [name.slice(kind.length + 1), count])
@@ -50,18 +49,18 @@ export function countsOf(metrics: Metrics, kind: string): [label: string, count:
 }
 
 /** Returns the value for one label, or the sum over all labels of that kind. */
-export function countOf(metrics: Metrics, kind: string, label?: string): number {
+export function readCount(metrics: Metrics, kind: string, label?: string): number {
   if (label !== undefined) {
     return metrics[`${kind} ${label}`] ?? 0
   }
 
-  return countsOf(metrics, kind).reduce((sum, [, count]) => sum + count, metrics[kind] ?? 0)
+  return listCounts(metrics, kind).reduce((sum, [, count]) => sum + count, metrics[kind] ?? 0)
 }
 
 /** Returns the first word of each label of these kinds, sorted and without duplicates. */
-export function labelsOf(metrics: Metrics, ...kinds: readonly string[]): string[] {
+export function listLabels(metrics: Metrics, ...kinds: readonly string[]): string[] {
   const labels = kinds.flatMap((kind) =>
-    countsOf(metrics, kind).map(([label]) => label.split(' ')[0] ?? ''),
+    listCounts(metrics, kind).map(([label]) => label.split(' ')[0] ?? ''),
   )
   return [...new Set(labels)].sort()
 }
@@ -75,21 +74,22 @@ export interface Rates {
   readonly loss: number | null
 }
 
-export const shareOf = (part: number, whole: number) =>
+/** Returns a fraction from 0 to 1, or null if the whole is zero. */
+export const fractionOrNull = (part: number, whole: number) =>
   whole === 0 ? null : Math.min(1, part / whole)
 
 /** Returns the rates for one region, or for all regions together. */
-export function ratesOf(metrics: Metrics, region?: string): Rates {
-  const count = (kind: string) => countOf(metrics, kind, region)
-  const offline = shareOf(count('offlineMs'), count('watchedMs'))
+export function computeRates(metrics: Metrics, region?: string): Rates {
+  const count = (kind: string) => readCount(metrics, kind, region)
+  const offline = fractionOrNull(count('offlineMs'), count('watchedMs'))
   return {
     requests: count('requests'),
-    errors: shareOf(count('errors'), count('requests')),
-    edgeRttMs: percentileOf(metrics, 'edgeRtt', 0.95, region).ms,
+    errors: fractionOrNull(count('errors'), count('requests')),
+    edgeRttMs: readPercentile(metrics, 'edgeRtt', 0.95, region).ms,
     availability: offline === null ? null : 1 - offline,
-    loss: shareOf(count('undelivered'), count('delivered') + count('undelivered')),
+    loss: fractionOrNull(count('undelivered'), count('delivered') + count('undelivered')),
   }
 }
 
-export const regionsOf = (metrics: Metrics) =>
-  labelsOf(metrics, 'requests', 'watchedMs', 'delivered', 'undelivered')
+export const listRegions = (metrics: Metrics) =>
+  listLabels(metrics, 'requests', 'watchedMs', 'delivered', 'undelivered')

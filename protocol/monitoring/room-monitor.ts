@@ -13,20 +13,21 @@ import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
-import {
-  type ClientCounts,
-  type ClientReport,
-  CONSENSUS_COUNTS,
-  COUNTED_ERRORS,
-  cappedCount,
-  TRAFFIC_COUNTS,
-} from './client-report.ts'
+import { addClientCounts } from './client-counts.ts'
+import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
 import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
-import { addRoundTrip } from './metrics.ts'
+import { linkMetrics } from './link-metrics.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
-import type { Link, OutsideLink, PeerFacts, RegionName, RoomDetail } from './topology.ts'
+import {
+  type Link,
+  type OutsideLink,
+  type PeerFacts,
+  type RegionName,
+  type RoomDetail,
+  shorterRoundTrip,
+} from './topology.ts'
 
 /**
  * A client's report is dropped if less than this fraction of the reporting period has passed since
@@ -35,14 +36,6 @@ import type { Link, OutsideLink, PeerFacts, RegionName, RoomDetail } from './top
 const REPORT_EARLIEST = 0.5
 /** A client's links and condition are dropped if it has not repeated them for this many periods. */
 const LINK_LIFETIME_PERIODS = 3
-/**
- * A report contributes at most this many messages to the totals, so that one dishonest client among
- * a hundred busy ones shifts the success rate by at most 1%.
- */
-export const REPORT_MESSAGES_MAX = 1_000
-/** A report contributes at most this many decisions, and each of them this much time. */
-const REPORT_DECISIONS_MAX = 200
-const DECISION_MS_MAX = 60_000
 /** A client's queue counts as at most this long, which is the limit of ten links. */
 const QUEUE_DEPTH_MAX = 100_000
 /** Maximum number of links to other groups that a group lists. */
@@ -64,10 +57,6 @@ const LINK_QUALITIES_MAX = 2_000
 const USER_IDS_LENGTH_MAX = 80_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
-/** The time that a link spent on one path is capped at a day. */
-const PATH_SECONDS_MAX = 86_400
-/** The number of breadth-first searches used to estimate a room's diameter. */
-const DIAMETER_SEARCHES = 8
 
 export interface MonitoredMember {
   readonly address: number
@@ -77,6 +66,7 @@ export interface MonitoredMember {
   readonly userId?: string | undefined
 }
 
+/** This is a tuple to save space, because a socket's attachment is small. */
 type MemberLink = readonly [
   address: number,
   isDirect: boolean,
@@ -169,13 +159,8 @@ export class RoomMonitor {
       addMetric(traffic, name, counts?.[name] ?? 0)
     }
 
-    this.members.set(address, {
-      atMs: nowMs,
-      native,
-      traffic,
-      links,
-      ...(this.#isGroup && { outsideLinks }),
-    })
+    const state = { atMs: nowMs, native, traffic, links }
+    this.members.set(address, this.#isGroup ? { ...state, outsideLinks } : state)
 
     addClientCounts(this.state.counts, report, region)
     return true
@@ -256,64 +241,74 @@ export class RoomMonitor {
   /** Returns the room's report, and resets the counts that it contains. */
   report(all: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
-    const listed = all.slice(0, LISTED_MEMBERS_MAX)
-    let userIdsLength = 0
-    const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
-      const { native = null, traffic } = this.members.get(address) ?? {}
-      const facts: PeerFacts = {
-        ...(traffic && { traffic }),
-        ...this.#conditionOf(address, joinedAtMs, nowMs),
-      }
-      userIdsLength += JSON.stringify(userId ?? '').length
+    const detail = this.#describe(all, nowMs)
 
+    // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
+    const links = linkMetrics(detail, !this.#isGroup)
+
+    let counts: Metrics | undefined
+    if (all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs) {
+      counts = addMetrics(state.counts, links)
+      state.counts = {}
+      state.countsSentAtMs = nowMs
+    }
+
+    state.reportedAtMs = nowMs
+    if (all.length < 2) {
+      state.wasComplete = false
+    }
+
+    const size = all.length
+    const group = this.#isGroup ? { groups: 1, groupMembers: size } : {}
+    const backlog = this.#backlogGauges(all, nowMs)
+    const gauges = size === 0 ? undefined : { ...links, ...group, ...backlog, size }
+
+    return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
+  }
+
+  #describe(all: readonly MonitoredMember[], nowMs: number): RoomDetail {
+    const listed = all.slice(0, LISTED_MEMBERS_MAX)
+    const detail = {
+      size: all.length,
+      members: this.#listMembers(listed, nowMs),
+      links: this.#mergeLinks(listed, nowMs),
+      lost: this.state.lost ?? [],
+    }
+
+    return this.#isGroup ? { ...detail, outsideLinks: this.#outsideLinks(listed, nowMs) } : detail
+  }
+
+  #listMembers(listed: readonly MonitoredMember[], nowMs: number): RoomDetail['members'] {
+    let userIdsLength = 0
+
+    return listed.map(({ address, peer, region, joinedAtMs, userId }) => {
+      const { native = null, traffic } = this.members.get(address) ?? {}
+      const condition = this.#currentCondition(address, joinedAtMs, nowMs)
+      const facts: PeerFacts = traffic === undefined ? condition : { traffic, ...condition }
+
+      userIdsLength += JSON.stringify(userId ?? '').length
       if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) {
         facts.userId = userId
       }
 
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })
+  }
 
-    const detail = {
-      size: all.length,
-      members,
-      links: this.#links(listed, nowMs),
-      lost: state.lost ?? [],
-      ...(this.#isGroup && { outsideLinks: this.#outsideLinks(listed, nowMs) }),
-    }
-
-    // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
-    const links = linkMetrics(detail, !this.#isGroup)
-    const group = this.#isGroup && { groups: 1, groupMembers: all.length }
-    const hasCounts = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
-    const counts = hasCounts ? addMetrics(state.counts, links) : undefined
-    state.reportedAtMs = nowMs
-
-    if (hasCounts) {
-      Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
-    }
-
-    if (all.length < 2) {
-      state.wasComplete = false
-    }
-
-    const backlog = this.#backlogOf(all, nowMs)
-    const gauges =
-      all.length === 0 ? undefined : { ...links, ...group, ...backlog, size: all.length }
-    return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
+  /** Returns true if something that a member sent at this time should have been repeated by now. */
+  #isStale(atMs: number, nowMs: number): boolean {
+    return nowMs - atMs > this.#everyMs * LINK_LIFETIME_PERIODS
   }
 
   /**
    * A join is a successful exchange, and a client says within seconds if anything is wrong. So a
    * member is healthy from the start, and unknown only once it has long been silent.
    */
-  #conditionOf(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
+  #currentCondition(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
     const isRecent = (atMs = -Infinity) => nowMs - atMs < roomLifetimeMs(this.#everyMs)
 
     const condition = this.conditions.get(address)
-    if (
-      condition !== undefined &&
-      nowMs - condition.atMs <= this.#everyMs * LINK_LIFETIME_PERIODS
-    ) {
+    if (condition !== undefined && !this.#isStale(condition.atMs, nowMs)) {
       const { status, queueDepth } = condition
       return totalDepth(queueDepth) > 0 ? { status, queueDepth } : { status }
     }
@@ -322,10 +317,10 @@ export class RoomMonitor {
     return isAlive ? { status: 'healthy' } : {}
   }
 
-  #backlogOf(members: readonly MonitoredMember[], nowMs: number): Metrics {
+  #backlogGauges(members: readonly MonitoredMember[], nowMs: number): Metrics {
     const gauges: Metrics = {}
     for (const { address, joinedAtMs } of members) {
-      const { queueDepth } = this.#conditionOf(address, joinedAtMs, nowMs)
+      const { queueDepth } = this.#currentCondition(address, joinedAtMs, nowMs)
       if (queueDepth === undefined) {
         continue
       }
@@ -344,7 +339,7 @@ export class RoomMonitor {
   #outsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
     const links = listed.flatMap(({ address }, member) => {
       const { atMs = -Infinity, outsideLinks = [] } = this.members.get(address) ?? {}
-      if (nowMs - atMs > this.#everyMs * LINK_LIFETIME_PERIODS) {
+      if (this.#isStale(atMs, nowMs)) {
         return []
       }
 
@@ -361,35 +356,39 @@ export class RoomMonitor {
    * The shorter of the two round-trip times is used, so that a single peer cannot make a link look
    * slow.
    */
-  #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
-    const indexOf = new Map(listed.map(({ address }, index) => [address, index]))
+  #mergeLinks(listed: readonly MonitoredMember[], nowMs: number): Link[] {
+    const indexByAddress = new Map(listed.map(({ address }, index) => [address, index]))
     const merged = new Map<number, Link>()
 
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
-      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) {
+      if (report === undefined || this.#isStale(report.atMs, nowMs)) {
         continue
       }
 
       // Duplicate links are removed, because a member that reported a link twice would otherwise
       // appear to be both of its ends.
       const distinct = new Map(report.links.map((link) => [link[0], link]))
-      for (const [other, isDirect, rttMs, own] of distinct.values()) {
-        const to = indexOf.get(other)
+      for (const [other, isDirect, rttMs, ownQuality] of distinct.values()) {
+        const to = indexByAddress.get(other)
         if (to === undefined || to === from) {
           continue
         }
 
-        const [a, b] = [Math.min(from, to), Math.max(from, to)]
-        const first = merged.get(a * LISTED_MEMBERS_MAX + b)
+        const a = Math.min(from, to)
+        const b = Math.max(from, to)
+        const key = a * LISTED_MEMBERS_MAX + b
+
+        // The other end's report of this link, if we have come across it already.
+        const first = merged.get(key)
         const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
-        const bestMs =
-          rttMs === null || firstRttMs === null
-            ? (rttMs ?? firstRttMs)
-            : Math.min(rttMs, firstRttMs)
+
         const path = isDirect ? firstPath : 'relay'
-        const quality = merged.size < LINK_QUALITIES_MAX ? mergeQuality(own, firstQuality) : {}
-        merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined, quality])
+        const bestMs = shorterRoundTrip(rttMs, firstRttMs)
+        const isOneSided = first === undefined
+        const quality =
+          merged.size < LINK_QUALITIES_MAX ? mergeQuality(ownQuality, firstQuality) : {}
+        merged.set(key, [a, b, path, bestMs, isOneSided, quality])
       }
     }
 
@@ -412,120 +411,4 @@ function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuali
   })
 
   return Object.fromEntries(entries)
-}
-
-export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
-  const { delivered, failed, counts = {} } = report
-  const scale = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
-  addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
-  addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
-  addMetric(sum, `lossy ${region}`, Number(failed > 0))
-
-  const watchedMs = cappedCount(counts, 'watchedMs')
-  const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
-  addMetric(sum, `watchedMs ${region}`, watchedMs)
-  addMetric(sum, `offlineMs ${region}`, offlineMs)
-  addMetric(sum, `interrupted ${region}`, Number(offlineMs > 0))
-
-  for (const path of ['direct', 'relay'] as const) {
-    const ended = cappedCount(counts, `${path}Ended`)
-    addMetric(sum, `ended ${path}`, ended)
-    addMetric(
-      sum,
-      `lastedS ${path}`,
-      Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0),
-    )
-  }
-
-  for (const code of COUNTED_ERRORS) {
-    addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
-  }
-
-  addConsensusCounts(sum, counts)
-}
-
-/** Caps the counts like all others, but keeps the ratios between them. */
-function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
-  const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
-
-  if (ballots > 0) {
-    const counted = Math.min(ballots, REPORT_DECISIONS_MAX)
-    addMetric(sum, 'ballots', counted)
-    addMetric(sum, 'votes', Math.round(counted * Math.min(1, votes / ballots)))
-  }
-
-  if (decisions > 0) {
-    const counted = Math.min(decisions, REPORT_DECISIONS_MAX)
-    const meanMs = Math.min(decisionMs / decisions, DECISION_MS_MAX)
-    addMetric(sum, 'decisions', counted)
-    addMetric(sum, 'decisionMs', Math.round(counted * meanMs))
-  }
-}
-
-/**
- * Describes the links of a room and the shape of its graph. A link that only one end reported is
- * counted as `oneSided` and left out of all other metrics.
- */
-export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
-  const metrics: Metrics = {}
-  const neighbours = members.map((): number[] => [])
-
-  for (const [a, b, path, rttMs, oneSided] of links) {
-    addMetric(metrics, oneSided ? 'oneSided' : `links ${path}`)
-
-    if (oneSided) {
-      continue
-    }
-
-    neighbours[a]?.push(b)
-    neighbours[b]?.push(a)
-
-    const regions = [members[a]?.[1], members[b]?.[1]].sort().join('/')
-    if (rttMs !== null) {
-      addRoundTrip(metrics, 'linkRtt', regions, rttMs)
-    }
-  }
-
-  // A member without links may not have reported yet, so it does not prove a partition.
-  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0)) {
-    return metrics
-  }
-
-  const diameter = diameterOf(neighbours)
-  addMetric(metrics, diameter === undefined ? 'rooms split' : 'rooms whole')
-
-  if (diameter !== undefined) {
-    addMetric(metrics, `diameter ${diameter}`)
-  }
-
-  return metrics
-}
-
-/**
- * Returns a lower bound for the diameter, or undefined if the graph is partitioned. It runs several
- * breadth-first searches, each starting at the farthest node that the previous one reached.
- */
-export function diameterOf(neighbours: readonly (readonly number[])[]): number | undefined {
-  let [diameter, start] = [0, 0]
-  for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {
-    const distances = new Map([[start, 0]])
-
-    // Iterating a Map also visits the entries that are added meanwhile.
-    for (const [node, distance] of distances) {
-      for (const next of neighbours[node] ?? []) {
-        if (!distances.has(next)) {
-          distances.set(next, distance + 1)
-        }
-      }
-
-      start = node
-      diameter = Math.max(diameter, distance)
-    }
-
-    if (distances.size < neighbours.length) {
-      return undefined
-    }
-  }
-
-  return diameter
 }

@@ -4,7 +4,7 @@
 import type { Payer } from '../core/edge/budget/budget.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
-import type { Raised } from './alerts.ts'
+import type { RaisedAlert } from './alerts.ts'
 import type { Attempt } from './attempts.ts'
 import type { NetworkHealth, QueueStats } from './health.ts'
 import type { RangeName } from './limits.ts'
@@ -22,7 +22,7 @@ export interface MetricsApi {
    * NAT types for which direct attempts should be skipped.
    */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
-  raiseAlert(alert: Raised): void
+  raiseAlert(alert: RaisedAlert): void
   status(network: string): NetworkStatus
   /** Returns the total number of room members. A peer counts once for each room that it is in. */
   connections(network: string): number

@@ -65,7 +65,7 @@ export interface OutsideLink {
  * `native` is true if all of the peer's cryptography uses native implementations. It is null until
  * the peer has reported.
  */
-type Member = readonly [
+type ReportedMember = readonly [
   id: string,
   region: RegionName,
   sinceMs: number,
@@ -80,7 +80,7 @@ type Member = readonly [
 export interface RoomDetail {
   /** The total number of members, including those that are not listed. */
   readonly size: number
-  readonly members: readonly Member[]
+  readonly members: readonly ReportedMember[]
   readonly links: readonly Link[]
   readonly outsideLinks?: readonly OutsideLink[]
   /**
@@ -112,7 +112,20 @@ export interface Topology {
   readonly links: (TopologyLink & LinkQuality)[]
 }
 
-function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unknown'): PeerStatus {
+/** Returns the shorter of two round-trip times, either of which may be unknown. */
+export function shorterRoundTrip(oneMs: number | null, otherMs: number | null): number | null {
+  if (oneMs === null || otherMs === null) {
+    return oneMs ?? otherMs
+  }
+
+  return Math.min(oneMs, otherMs)
+}
+
+/** Returns the status that comes first in `PEER_STATUSES`. */
+function combineStatuses(
+  one: PeerStatus = 'disconnected',
+  other: PeerStatus = 'unknown',
+): PeerStatus {
   return PEER_STATUSES.indexOf(one) < PEER_STATUSES.indexOf(other) ? one : other
 }
 
@@ -122,7 +135,7 @@ function addFacts(peer: PeerFacts, { status, traffic, queueDepth, userId }: Peer
     peer.userId = userId
   }
 
-  peer.status = firstStatus(peer.status, status)
+  peer.status = combineStatuses(peer.status, status)
 
   if (traffic !== undefined) {
     peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
@@ -164,11 +177,10 @@ class LinksBetweenGroups {
       if (first === undefined) {
         this.#links.set(key, { from, to, path, rttMs, oneSided: true })
       } else if (first.from === to) {
-        const roundTrips = [first.rttMs, rttMs].filter((ms) => ms !== null)
         this.#links.set(key, {
           ...first,
           path: path === 'direct' ? first.path : 'relay',
-          rttMs: roundTrips.length === 0 ? null : Math.min(...roundTrips),
+          rttMs: shorterRoundTrip(first.rttMs, rttMs),
           oneSided: false,
         })
       }
@@ -177,6 +189,49 @@ class LinksBetweenGroups {
 
   [Symbol.iterator]() {
     return this.#links.values()
+  }
+}
+
+/** Collects the links of a topology, with at most one link for each pair of peers. */
+class TopologyLinks {
+  /** True if links were left out because there were too many. */
+  isTruncated = false
+  readonly #links = new Map<number, Topology['links'][number]>()
+  readonly #peersMax: number
+
+  constructor(peersMax: number) {
+    this.#peersMax = peersMax
+  }
+
+  /** Takes the indexes of the two peers. An index is undefined if the peer is not in the sample. */
+  add(
+    one: number | undefined,
+    other: number | undefined,
+    { oneSided, ...link }: Pick<GroupLink, 'path' | 'rttMs' | 'oneSided'> & LinkQuality,
+  ): void {
+    if (one === undefined || other === undefined || one === other) {
+      return
+    }
+
+    const a = Math.min(one, other)
+    const b = Math.max(one, other)
+    const key = a * this.#peersMax + b
+
+    const known = this.#links.get(key)
+    if (known === undefined && this.#links.size === TOPOLOGY_LINKS_MAX) {
+      this.isTruncated = true
+      return
+    }
+
+    // If several rooms report a link, a report confirmed by both ends takes precedence over a
+    // one-sided report.
+    if (known === undefined || known.oneSided) {
+      this.#links.set(key, oneSided ? { a, b, ...link, oneSided } : { a, b, ...link })
+    }
+  }
+
+  sorted(): Topology['links'] {
+    return [...this.#links.values()].sort((x, y) => x.a - y.a || x.b - y.b)
   }
 }
 
@@ -200,7 +255,7 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
         regions.set(id, region)
       }
 
-      statuses.set(id, firstStatus(statuses.get(id), facts?.status))
+      statuses.set(id, combineStatuses(statuses.get(id), facts?.status))
     }
 
     for (const [id, untilMs] of detail.lost ?? []) {
@@ -217,90 +272,76 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
  * Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to
  * be in memory all at once.
  */
-export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: number): Topology {
+export function buildTopology(readRooms: () => Iterable<ReportedRoom>, limit: number): Topology {
   const { regions, unlisted } = distinctPeers(readRooms())
   const ids = [...regions.keys()].sort().slice(0, limit)
-  const indexOf = new Map(ids.map((id, index) => [id, index]))
-  const peers: Topology['peers'] = ids.map((id) => {
-    return {
-      id,
-      region: regions.get(id) ?? 'unknown',
-      rooms: [],
-      sinceMs: Number.POSITIVE_INFINITY,
-    }
-  })
+  const indexById = new Map(ids.map((id, index) => [id, index]))
+  const peers: Topology['peers'] = ids.map((id) => ({
+    id,
+    region: regions.get(id) ?? 'unknown',
+    rooms: [],
+    sinceMs: Number.POSITIVE_INFINITY,
+  }))
 
   const rooms: Topology['rooms'] = []
-  const links = new Map<number, Topology['links'][number]>()
-  let truncated = unlisted > 0 || regions.size > limit
+  const links = new TopologyLinks(limit)
   const betweenGroups = new LinksBetweenGroups()
 
-  const addLink = (
-    one: number | undefined,
-    other: number | undefined,
-    { oneSided, ...link }: Pick<GroupLink, 'path' | 'rttMs' | 'oneSided'> & LinkQuality,
-  ) => {
-    if (one === undefined || other === undefined || one === other) {
-      return
-    }
-
-    const [a, b] = [Math.min(one, other), Math.max(one, other)]
-    const known = links.get(a * limit + b)
-
-    // If several rooms report a link, a report confirmed by both ends takes precedence over a
-    // one-sided report.
-    if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) {
-      truncated = true
-    } else if (known === undefined || known.oneSided) {
-      links.set(a * limit + b, { a, b, ...link, ...(oneSided && { oneSided }) })
-    }
-  }
-
   for (const { name, detail } of readRooms()) {
-    const indexes = detail.members.map(([id]) => indexOf.get(id))
-    if (indexes.every((index) => index === undefined)) {
+    // For each member of the room, its index in `peers`.
+    const peerIndexes = detail.members.map(([id]) => indexById.get(id))
+    if (peerIndexes.every((index) => index === undefined)) {
       continue
     }
 
-    const room = rooms.length
-    rooms.push({ id: room, name, members: detail.size, region: commonRegion(detail.members) })
+    const roomId = rooms.length
+    rooms.push({ id: roomId, name, members: detail.size, region: commonRegion(detail.members) })
 
-    for (const [at, [, , sinceMs, native, facts]] of detail.members.entries()) {
-      const peer = peers[indexes[at] ?? -1]
-      if (peer === undefined) {
-        continue
+    for (const [memberIndex, member] of detail.members.entries()) {
+      const peer = peers[peerIndexes[memberIndex] ?? -1]
+      if (peer !== undefined) {
+        addMembership(peer, roomId, member)
       }
-
-      if (peer.rooms.at(-1) !== room) {
-        peer.rooms.push(room)
-      }
-
-      peer.sinceMs = Math.min(peer.sinceMs, sinceMs)
-
-      if (native !== null) {
-        peer.native ??= native
-      }
-
-      addFacts(peer, facts)
     }
 
     for (const [from, to, path, rttMs, oneSided, quality] of detail.links) {
-      addLink(indexes[from], indexes[to], { path, rttMs, ...quality, oneSided })
+      links.add(peerIndexes[from], peerIndexes[to], { path, rttMs, ...quality, oneSided })
     }
 
-    betweenGroups.add(detail, (from, to) => indexOf.has(from) && indexOf.has(to))
+    betweenGroups.add(detail, (from, to) => indexById.has(from) && indexById.has(to))
   }
 
   for (const { from, to, ...link } of betweenGroups) {
-    addLink(indexOf.get(from), indexOf.get(to), link)
+    links.add(indexById.get(from), indexById.get(to), link)
   }
 
-  return {
-    truncated,
-    peers,
-    rooms,
-    links: [...links.values()].sort((x, y) => x.a - y.a || x.b - y.b),
+  const truncated = unlisted > 0 || regions.size > limit || links.isTruncated
+  return { truncated, peers, rooms, links: links.sorted() }
+}
+
+function addMembership(peer: Topology['peers'][number], roomId: number, member: ReportedMember) {
+  const [, , sinceMs, native, facts] = member
+
+  // A peer can be in a room with several endpoints.
+  if (peer.rooms.at(-1) !== roomId) {
+    peer.rooms.push(roomId)
   }
+
+  peer.sinceMs = Math.min(peer.sinceMs, sinceMs)
+
+  if (native !== null) {
+    peer.native ??= native
+  }
+
+  addFacts(peer, facts)
+}
+
+export interface PeerDetail {
+  seenAtMs: number | null
+  region: RegionName
+  native: boolean | null
+  rooms: { name: string; sinceMs: number }[]
+  links: ({ peer: string; path: Path; rttMs: number | null; oneSided: boolean } & LinkQuality)[]
 }
 
 /**
@@ -308,18 +349,7 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
  */
 export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
   const facts: PeerFacts = {}
-  const peer = {
-    seenAtMs: null as number | null,
-    region: 'unknown' as RegionName,
-    native: null as boolean | null,
-    rooms: [] as { name: string; sinceMs: number }[],
-    links: [] as ({
-      peer: string
-      path: Path
-      rttMs: number | null
-      oneSided: boolean
-    } & LinkQuality)[],
-  }
+  const peer: PeerDetail = { seenAtMs: null, region: 'unknown', native: null, rooms: [], links: [] }
 
   const betweenGroups = new LinksBetweenGroups()
   for (const { name, reportedAtMs, detail } of rooms) {
@@ -329,13 +359,13 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
       facts.status ??= 'disconnected'
     }
 
-    for (const member of detail.members) {
-      if (member[0] === id) {
-        addFacts(facts, member[4])
+    for (const [memberId, , , , memberFacts] of detail.members) {
+      if (memberId === id) {
+        addFacts(facts, memberFacts)
       }
     }
 
-    const index = detail.members.findIndex((member) => member[0] === id)
+    const index = detail.members.findIndex(([memberId]) => memberId === id)
     const [, region, sinceMs, native] = detail.members[index] ?? []
     if (region === undefined || sinceMs === undefined) {
       continue
@@ -351,8 +381,8 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
     peer.rooms.push({ name, sinceMs })
 
     for (const [a, b, path, rttMs, oneSided, quality] of detail.links) {
-      const other = detail.members[a === index ? b : a]?.[0] ?? ''
       if (a === index || b === index) {
+        const other = detail.members[a === index ? b : a]?.[0] ?? ''
         peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
       }
     }
@@ -370,17 +400,17 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
 
 /** Includes the rooms to which the peer has lost its connection, because it is still a member. */
 export function roomsOfPeer(rooms: Iterable<ReportedRoom>, id: string): string[] {
-  return [...rooms]
-    .filter(({ detail }) =>
-      [...detail.members, ...(detail.lost ?? [])].some(([each]) => each === id),
-    )
-    .map(({ name }) => name)
+  const hasPeer = ({ detail: { members, lost = [] } }: ReportedRoom) =>
+    members.some(([memberId]) => memberId === id) || lost.some(([lostId]) => lostId === id)
+
+  return [...rooms].filter(hasPeer).map(({ name }) => name)
 }
 
 /** Returns the most frequent known region of a room's members. */
-function commonRegion(members: readonly Member[]): RegionName {
-  const groups = [...Map.groupBy(members, ([, region]) => region)].filter(
-    ([region]) => region !== 'unknown',
-  )
-  return groups.sort(([, a], [, b]) => b.length - a.length)[0]?.[0] ?? 'unknown'
+function commonRegion(members: readonly ReportedMember[]): RegionName {
+  const membersByRegion = Map.groupBy(members, ([, region]) => region)
+  membersByRegion.delete('unknown')
+
+  const [largest] = [...membersByRegion].sort(([, a], [, b]) => b.length - a.length)
+  return largest?.[0] ?? 'unknown'
 }

@@ -2,16 +2,16 @@
 // region and by cause.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { goalsOf } from './goals.ts'
+import { evaluateGoals } from './goals.ts'
 import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
 import {
-  countOf,
-  countsOf,
-  labelsOf,
-  percentileOf,
-  ratesOf,
-  regionsOf,
-  shareOf,
+  computeRates,
+  fractionOrNull,
+  listCounts,
+  listLabels,
+  listRegions,
+  readCount,
+  readPercentile,
 } from './metrics.ts'
 
 export interface Alerting {
@@ -39,52 +39,54 @@ export function rangeView(
   const { stepMs, points: length } = RANGES[range]
 
   // Clients report once per period, so the number of clients is averaged over at least one period.
-  const averaged = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
+  const averagedSteps = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
   const watched = Array.from({ length }, (_, step) =>
-    countOf(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),
+    readCount(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),
   )
   const points = watched.map((_, step) => {
     const atMs = fromMs + step * stepMs
-    const spanMs = Math.min(averaged, step + 1) * stepMs
+    const spanMs = Math.min(averagedSteps, step + 1) * stepMs
     const watchedMs = watched
-      .slice(Math.max(0, step + 1 - averaged), step + 1)
+      .slice(Math.max(0, step + 1 - averagedSteps), step + 1)
       .reduce((sum, ms) => sum + ms)
 
     // Many reports of the current step are still to come, so it shows the peers that are in rooms
     // now, as the networks' health does.
-    const clients = atMs + stepMs > nowMs ? peers : watchedMs / spanMs
-    return { atMs, clients, ...pointOf(steps.get(atMs) ?? {}) }
+    const isCurrentStep = atMs + stepMs > nowMs
+    const clients = isCurrentStep ? peers : watchedMs / spanMs
+    return { atMs, clients, ...summarizeStep(steps.get(atMs) ?? {}) }
   })
 
   const total = sumMetrics(steps.values())
-  return { stepMs, points, goals: goalsOf(total), ...detailsOf(total) }
+  return { stepMs, points, goals: evaluateGoals(total), ...summarizeDetails(total) }
 }
 
-function pointOf(metrics: Metrics) {
-  const count = (kind: string, label?: string) => countOf(metrics, kind, label)
+function summarizeStep(metrics: Metrics) {
+  const count = (kind: string, label?: string) => readCount(metrics, kind, label)
   return {
-    ...ratesOf(metrics),
+    ...computeRates(metrics),
     refused: count('refused'),
     joins: count('joins'),
-    linkRttMs: percentileOf(metrics, 'linkRtt', 0.95).ms,
-    direct: shareOf(count('links', 'direct'), count('links')),
+    linkRttMs: readPercentile(metrics, 'linkRtt', 0.95).ms,
+    direct: fractionOrNull(count('links', 'direct'), count('links')),
   }
 }
 
-export function detailsOf(metrics: Metrics) {
-  const causes = (kind: string) => countsOf(metrics, kind).map(([name, count]) => ({ name, count }))
+export function summarizeDetails(metrics: Metrics) {
+  const causes = (kind: string) =>
+    listCounts(metrics, kind).map(([name, count]) => ({ name, count }))
   return {
-    regions: regionsOf(metrics).map((region) => ({ region, ...ratesOf(metrics, region) })),
-    pairs: labelsOf(metrics, 'linkRtt').map((pair) => {
-      const { ms, samples } = percentileOf(metrics, 'linkRtt', 0.95, pair)
+    regions: listRegions(metrics).map((region) => ({ region, ...computeRates(metrics, region) })),
+    pairs: listLabels(metrics, 'linkRtt').map((pair) => {
+      const { ms, samples } = readPercentile(metrics, 'linkRtt', 0.95, pair)
       return { regions: pair.split('/'), rttMs: ms, samples }
     }),
     paths: ['direct', 'relay'].map((path) => {
-      const ended = countOf(metrics, 'ended', path)
+      const ended = readCount(metrics, 'ended', path)
       return {
         path,
-        share: shareOf(countOf(metrics, 'links', path), countOf(metrics, 'links')),
-        meanSeconds: ended === 0 ? null : countOf(metrics, 'lastedS', path) / ended,
+        share: fractionOrNull(readCount(metrics, 'links', path), readCount(metrics, 'links')),
+        meanSeconds: ended === 0 ? null : readCount(metrics, 'lastedS', path) / ended,
       }
     }),
     failedRoutes: causes('failedRoute'),

@@ -79,8 +79,8 @@ export interface Meters extends Usage, Readonly<Totals> {
 
 export class Ledger {
   limits: Partial<Usage> = {}
-  readonly #by = eachCounter((): Record<string, number> => ({}))
-  #today = eachCounter(() => 0)
+  readonly #by = mapCounters((): Record<string, number> => ({}))
+  #today = mapCounters(() => 0)
   #day = 0
 
   add(counter: Counter, label: string, amount: number, nowMs: number): void {
@@ -94,19 +94,19 @@ export class Ledger {
 
   /** Returns Cloudflare's error message if one of these meters has reached its daily limit. */
   exceeded(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
-    const used = usageOf(this.#totalsOfDay(nowMs))
+    const used = toUsage(this.#totalsOfDay(nowMs))
     const meter = meters.find(
-      (each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY),
+      (name) => used[name] >= (this.limits[name] ?? Number.POSITIVE_INFINITY),
     )
 
     return meter && LIMIT_ERRORS[meter]
   }
 
   meters(): Meters {
-    const totals = eachCounter((counter) =>
+    const totals = mapCounters((counter) =>
       Object.values(this.#by[counter]).reduce((a, b) => a + b, 0),
     )
-    return { ...totals, ...usageOf(totals), by: this.#by }
+    return { ...totals, ...toUsage(totals), by: this.#by }
   }
 
   /** Starts a new measurement. Today's earlier usage still counts against the limits. */
@@ -121,7 +121,7 @@ export class Ledger {
   #totalsOfDay(nowMs: number): Totals {
     const day = Math.floor(nowMs / DAY_MS)
     if (day !== this.#day) {
-      this.#today = { ...eachCounter(() => 0), storedBytes: this.#today.storedBytes }
+      this.#today = { ...mapCounters(() => 0), storedBytes: this.#today.storedBytes }
     }
 
     this.#day = day
@@ -129,7 +129,7 @@ export class Ledger {
   }
 }
 
-function usageOf(totals: Totals): Usage {
+function toUsage(totals: Totals): Usage {
   const { calls, alarms, socketMessages, pings, awakeMs } = totals
   return {
     ...totals,
@@ -138,7 +138,7 @@ function usageOf(totals: Totals): Usage {
   }
 }
 
-function eachCounter<Value>(valueFor: (counter: Counter) => Value): Record<Counter, Value> {
+function mapCounters<Value>(valueFor: (counter: Counter) => Value): Record<Counter, Value> {
   return Object.fromEntries(COUNTERS.map((name) => [name, valueFor(name)])) as Record<
     Counter,
     Value

@@ -27,7 +27,7 @@ function flood(world: OverlayWorld, hostile: readonly string[], victims: readonl
 function probe(world: OverlayWorld): void {
   for (const [peer, { neighbours }] of world.machines) {
     for (const other of neighbours) {
-      world.give(peer, {
+      world.dispatch(peer, {
         kind: 'conduct',
         peer: other,
         conduct: isHostile(other) ? 'undelivered' : 'delivered',
@@ -87,8 +87,8 @@ describe('an overlay under an eclipse attack', () => {
     const members = [...world.members.values()].filter(({ peer }) => !isHostile(peer))
     flood(world, hostile, [victim])
     expect(world.machine(victim).neighbours.length).toBe(DEGREE_MAX)
-    world.give(victim, { kind: 'group', group: 'home', members })
-    world.give(victim, { kind: 'size', size: members.length })
+    world.dispatch(victim, { kind: 'group', group: 'home', members })
+    world.dispatch(victim, { kind: 'size', size: members.length })
     const honest = () => world.machine(victim).neighbours.filter((peer) => !isHostile(peer))
     const chosen = honest()
     expect(chosen.length).toBe(CHOSEN_LINKS)
@@ -104,8 +104,8 @@ describe('an overlay under an eclipse attack', () => {
     const members = world
       .add(99, undefined, true)
       .map((peer) => world.members.get(peer) ?? expect.fail())
-    world.give(late, { kind: 'group', group: 'home', members })
-    world.give(late, { kind: 'size', size: 200 })
+    world.dispatch(late, { kind: 'group', group: 'home', members })
+    world.dispatch(late, { kind: 'size', size: 200 })
     expect(
       world.machine(late).neighbours.filter((peer) => [victim, ...honest].includes(peer)).length,
     ).toBeGreaterThanOrEqual(CHOSEN_LINKS)
@@ -117,12 +117,12 @@ describe('an overlay under an eclipse attack', () => {
     const [liar = '', ...others] = world.add(3, undefined, true)
     world.add(10, () => ({ isRelayPeer: false }), true)
     world.announce()
-    world.give(victim, { kind: 'edge', isOffline: true })
+    world.dispatch(victim, { kind: 'edge', isOffline: true })
     const invented = world.add(12, undefined, true)
     world.send(liar, victim, { kind: 'introduce', peers: invented })
 
     for (const peer of invented) {
-      world.give(victim, { kind: 'message', peer, message: GRAFT, through: liar })
+      world.dispatch(victim, { kind: 'message', peer, message: GRAFT, through: liar })
     }
 
     expect(world.machine(victim).neighbours.filter((peer) => !others.includes(peer))).toEqual([
@@ -135,9 +135,14 @@ describe('an overlay under an eclipse attack', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(2)
     world.announce()
-    world.give(victim, { kind: 'message', peer: 'hostile', message: GRAFT })
-    world.give(victim, { kind: 'message', peer: 'hostile', message: GRAFT, through: 'stranger' })
-    world.give(victim, { kind: 'message', peer: 'hostile', message: { kind: 'accept' } })
+    world.dispatch(victim, { kind: 'message', peer: 'hostile', message: GRAFT })
+    world.dispatch(victim, {
+      kind: 'message',
+      peer: 'hostile',
+      message: GRAFT,
+      through: 'stranger',
+    })
+    world.dispatch(victim, { kind: 'message', peer: 'hostile', message: { kind: 'accept' } })
     expect(world.machine(victim).neighbours).not.toContain('hostile')
   })
 })
@@ -150,7 +155,7 @@ describe('a peer with a misbehaving neighbour', () => {
     world.announce()
     const report = (...conducts: readonly ('delivered' | 'undelivered' | 'forged')[]) => {
       for (const conduct of conducts) {
-        world.give(peer, { kind: 'conduct', peer: hostile, conduct })
+        world.dispatch(peer, { kind: 'conduct', peer: hostile, conduct })
       }
     }
 
@@ -204,7 +209,7 @@ it.each([
     flood(world, [hostile], [victim])
     world.run(1_000)
     expect(world.machine(victim).neighbours).toContain(hostile)
-    world.give(victim, { kind: 'conduct', peer: hostile, conduct })
+    world.dispatch(victim, { kind: 'conduct', peer: hostile, conduct })
     world.send(hostile, victim, { kind: 'prune' })
     world.run(ms)
     flood(world, [hostile], [victim])

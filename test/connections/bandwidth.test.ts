@@ -5,19 +5,19 @@ import { describe, expect, it } from 'vitest'
 import {
   Bandwidth,
   type BandwidthInput,
-  type Request,
   WAITING_MESSAGES_MAX,
 } from '../../protocol/connections/bandwidth/machine.ts'
+import type { SendRequest } from '../../protocol/connections/bandwidth/shares.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'
 
-type Message = Partial<Request> & { readonly forOthers?: boolean }
+type Message = Partial<SendRequest> & { readonly forOthers?: boolean }
 
 class Sender {
   readonly machine: Bandwidth
-  readonly granted: (Request & { readonly atMs: number })[] = []
-  readonly #requests: Request[] = []
+  readonly granted: (SendRequest & { readonly atMs: number })[] = []
+  readonly #requests: SendRequest[] = []
   nowMs = 0
   refused = 0
   isLive = false
@@ -26,7 +26,7 @@ class Sender {
     this.machine = new Bandwidth({
       settings: { ...DEFAULTS, ...settings },
       isLive: () => this.isLive,
-      roundTripOf: () => roundTripMs,
+      getRoundTripMs: () => roundTripMs,
     })
   }
 
@@ -42,11 +42,11 @@ class Sender {
 
       const request = { ...usual, ticket: this.#requests.length, ...message }
       this.#requests.push(request)
-      this.give({ kind: 'message', ...request })
+      this.dispatch({ kind: 'message', ...request })
     }
   }
 
-  give(input: BandwidthInput) {
+  dispatch(input: BandwidthInput) {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind !== 'grant') {
@@ -56,7 +56,7 @@ class Sender {
       if (effect.bytes === 0) {
         this.refused++
       } else {
-        this.granted.push({ ...(this.#requests[effect.ticket] as Request), atMs: this.nowMs })
+        this.granted.push({ ...(this.#requests[effect.ticket] as SendRequest), atMs: this.nowMs })
       }
     }
 
@@ -71,7 +71,7 @@ class Sender {
       atMs = this.machine.wakeAtMs
     ) {
       this.nowMs = atMs
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
 
     this.nowMs = endMs
@@ -80,7 +80,7 @@ class Sender {
   /** Returns each kind's percentage of the messages that were granted since the last call. */
   percent<Field extends 'share' | 'priority'>(
     field: Field,
-    kinds: readonly Request[Field][],
+    kinds: readonly SendRequest[Field][],
   ): number[] {
     const all = this.granted.splice(0)
     return kinds.map((kind) =>
@@ -201,7 +201,7 @@ describe('the bandwidth scheduler', () => {
       } as const
 
       for (let ticket = 0; ticket < 2_000; ticket++) {
-        sender.give({ ...fragment, ticket })
+        sender.dispatch({ ...fragment, ticket })
       }
 
       const burst = sender.granted.splice(0).length
@@ -249,8 +249,8 @@ describe('bandwidth control for streams', () => {
         sender.machine.limitsStream('a', share, sender.nowMs),
       )
     expect(limits()).toEqual([false, false])
-    sender.give({ kind: 'limit', peer: 'a', isLive: true, kbps: Number.POSITIVE_INFINITY })
-    sender.give({ kind: 'linkChanged', peer: 'a', hasEnded: false })
+    sender.dispatch({ kind: 'limit', peer: 'a', isLive: true, kbps: Number.POSITIVE_INFINITY })
+    sender.dispatch({ kind: 'linkChanged', peer: 'a', hasEnded: false })
     expect(limits()).toEqual([true, false])
     sender.run(5_000)
     expect(limits()).toEqual([false, false])
@@ -260,7 +260,8 @@ describe('bandwidth control for streams', () => {
 
   it('divides a receiver’s download limit among its senders', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
-    const moved = (peer: string) => receiver.give({ kind: 'moved', peer, isOurs: false, bytes: 1 })
+    const moved = (peer: string) =>
+      receiver.dispatch({ kind: 'moved', peer, isOurs: false, bytes: 1 })
     expect([...moved('a'), ...moved('a'), ...moved('b')]).toMatchObject([
       { peer: 'a', kbps: 1_000 },
       { peer: 'b', kbps: 500 },
@@ -270,7 +271,7 @@ describe('bandwidth control for streams', () => {
   it('counts a sender of messages only if it uses a noticeable part of the download limit', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
     const received = (peer: string, bytes: number) =>
-      receiver.give({ kind: 'received', peer, bytes })
+      receiver.dispatch({ kind: 'received', peer, bytes })
 
     expect([...received('a', 100), ...received('b', 50_000), ...received('c', 100)]).toMatchObject([
       { peer: 'a', kbps: 1_000 },

@@ -26,7 +26,7 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
   const machine = new Bandwidth({
     settings: DEFAULTS,
     isLive: () => true,
-    roundTripOf: () => roundTripMs,
+    getRoundTripMs: () => roundTripMs,
   })
 
   const world = new World('bottleneck')

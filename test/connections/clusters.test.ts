@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { clusterByRoundTrip } from '../../protocol/connections/clustering.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { Member } from '../../protocol/connections/topology/types.ts'
+import type { OverlayMember } from '../../protocol/connections/topology/types.ts'
 import { CELLS, OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
@@ -26,7 +26,7 @@ function sites(
     })),
   )
 
-  const siteOf = ({ peer }: Member) => peers.findIndex((site) => site.includes(peer))
+  const siteOf = ({ peer }: OverlayMember) => peers.findIndex((site) => site.includes(peer))
   world.roundTripMs = (a, b) =>
     siteOf(a) === siteOf(b) ? 16 : Math.max(siteOf(a), siteOf(b)) === 2 ? 260 : 110
   world.announce()

@@ -2,11 +2,11 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { changedSettings } from '../../client/connections/connections.ts'
+import { applySettings } from '../../client/connections/settings.ts'
 import {
   encodeFrame,
   type Frame,
-  keyOf,
+  toEndpointKey,
   tryDecodeFrame,
 } from '../../protocol/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../protocol/connections/limits.ts'
@@ -15,7 +15,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { cases } from '../support/cases.ts'
 
-const peer = keyOf({
+const peer = toEndpointKey({
   id: peerIdText(new Uint8Array(32).fill(1)),
   connectionId: toBase64url(new Uint8Array(16).fill(255)),
 })
@@ -85,11 +85,11 @@ describe('configure', () => {
     [{ supernodes: ['bob'] }, 'must be an array of peer ids'],
     [{ mode: 'ligt' }, "Did you mean 'light'?"],
   ])('refuses %j', (changes, message) => {
-    expect(() => changedSettings(DEFAULTS, changes as Partial<ConnectionSettings>)).toThrow(message)
+    expect(() => applySettings(DEFAULTS, changes as Partial<ConnectionSettings>)).toThrow(message)
   })
 
   it('keeps the current value of any setting that is omitted', () => {
     const changes = { degreeHigh: 12, superLinks: 0, forwardKbps: Number.POSITIVE_INFINITY }
-    expect(changedSettings(DEFAULTS, changes)).toEqual({ ...DEFAULTS, ...changes })
+    expect(applySettings(DEFAULTS, changes)).toEqual({ ...DEFAULTS, ...changes })
   })
 })

@@ -31,7 +31,7 @@ class Pool {
     })
   }
 
-  give(input: ManagerInput): void {
+  dispatch(input: ManagerInput): void {
     for (const effect of this.#machine.receive(input, this.#nowMs)) {
       if (effect.kind === 'close') {
         this.links.delete(effect.peer)
@@ -46,13 +46,13 @@ class Pool {
 
   hold(holder: string, ...peers: readonly string[]): void {
     for (const peer of peers) {
-      this.give({ kind: 'hold', holder, peer })
+      this.dispatch({ kind: 'hold', holder, peer })
     }
   }
 
   open(peer: string, holder?: string, isUsed = false): void {
     this.links.set(peer, { peer, isUp: true, isUsed, receivedAtMs: this.#nowMs })
-    this.give(holder === undefined ? { kind: 'wake' } : { kind: 'hold', holder, peer })
+    this.dispatch(holder === undefined ? { kind: 'wake' } : { kind: 'hold', holder, peer })
   }
 
   /** Lets time pass without waking the manager, as when the device sleeps. */
@@ -69,7 +69,7 @@ class Pool {
       atMs = this.#machine.wakeAtMs
     ) {
       this.#nowMs = atMs
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
 
     this.#nowMs = endMs
@@ -83,9 +83,9 @@ describe('the link pool', () => {
     pool.hold('mesh', 'a')
     pool.open('a')
     pool.hold('topic', 'a')
-    pool.give({ kind: 'release', holder: 'mesh', peer: 'a' })
+    pool.dispatch({ kind: 'release', holder: 'mesh', peer: 'a' })
     expect(pool.run(100)).toEqual(['0 connect a', '0 mesh up a', '0 topic up a'])
-    pool.give({ kind: 'release', holder: 'topic', peer: 'a' })
+    pool.dispatch({ kind: 'release', holder: 'topic', peer: 'a' })
     expect(pool.run(100)).toEqual(['160 close a'])
   })
 
@@ -93,10 +93,10 @@ describe('the link pool', () => {
     const pool = new Pool()
     pool.open('held')
     pool.open('used', undefined, true)
-    pool.give({ kind: 'heldByPeer', peer: 'held', isHeld: true })
-    pool.give({ kind: 'release', holder: 'mesh', peer: 'used', avoid: true })
+    pool.dispatch({ kind: 'heldByPeer', peer: 'held', isHeld: true })
+    pool.dispatch({ kind: 'release', holder: 'mesh', peer: 'used', avoid: true })
     expect(pool.run(100)).toEqual([])
-    pool.give({ kind: 'heldByPeer', peer: 'held', isHeld: false })
+    pool.dispatch({ kind: 'heldByPeer', peer: 'held', isHeld: false })
     expect(pool.run(100)).toEqual(['160 close held'])
   })
 
@@ -148,7 +148,7 @@ describe('the link pool’s fault detection', () => {
 
     pool.run()
     pool.sleep(20)
-    pool.give({ kind: 'wake' })
+    pool.dispatch({ kind: 'wake' })
     expect(pool.run()).toEqual(['20 document failed a', '20 document failed b'])
     pool.hold('document', 'a', 'b')
     expect(pool.run(2)).toEqual([])
@@ -169,7 +169,7 @@ describe('the link pool’s fault detection', () => {
     const pool = new Pool()
     pool.open('a', 'mesh')
     pool.links.delete('a')
-    pool.give({ kind: 'wake' })
+    pool.dispatch({ kind: 'wake' })
     expect(pool.run()).toContain('0 mesh failed a')
   })
 })
@@ -206,7 +206,7 @@ describe('a full link pool', () => {
     pool.run()
     pool.hold('mesh', 'c')
     expect(pool.run(1)).toEqual([])
-    pool.give({ kind: 'release', holder: 'mesh', peer: 'a' })
+    pool.dispatch({ kind: 'release', holder: 'mesh', peer: 'a' })
     pool.hold('topic', 'd', 'e')
     expect(pool.run()).toEqual(['1 connect c', '1 connect d'])
   })
@@ -219,7 +219,7 @@ describe('a full link pool', () => {
 
     for (let i = 0; i < 10; i++) {
       pool.open(`flood${i}`)
-      pool.give({ kind: 'heldByPeer', peer: `flood${i}`, isHeld: true })
+      pool.dispatch({ kind: 'heldByPeer', peer: `flood${i}`, isHeld: true })
     }
 
     pool.run(10)

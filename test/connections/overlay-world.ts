@@ -8,7 +8,7 @@ import type { Placement, TopologyMessage } from '../../protocol/connections/fram
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
-  Member,
+  OverlayMember,
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
@@ -20,18 +20,18 @@ const GROUP_SIZE = 100
 
 export class OverlayWorld {
   nowMs = 0
-  readonly members = new Map<string, Member>()
+  readonly members = new Map<string, OverlayMember>()
   readonly machines = new Map<string, Topology>()
   /** The peers to which each machine holds a link. */
   readonly held = new Map<string, Set<string>>()
   holds = 0
   placements = 0
   /** By default, a round trip follows from the locations that the edge reports. */
-  roundTripMs = (a: Member, b: Member) => 30 + distanceKm(a.cell, b.cell) / 67
+  roundTripMs = (a: OverlayMember, b: OverlayMember) => 30 + distanceKm(a.cell, b.cell) / 67
   readonly settings: ConnectionSettings
   readonly #random = new Random('overlay')
   readonly #inputs: [peer: string, input: TopologyInput][] = []
-  #groups: readonly Member[][] = []
+  #groups: readonly OverlayMember[][] = []
   #added = 0
 
   constructor(settings: Partial<ConnectionSettings> = {}) {
@@ -41,7 +41,7 @@ export class OverlayWorld {
   /** Adds peers, by default each on a different network. Call `announce` afterwards. */
   add(
     count: number,
-    traits: (i: number) => Partial<Member> = () => ({}),
+    traits: (i: number) => Partial<OverlayMember> = () => ({}),
     isHostile = false,
   ): string[] {
     return Array.from({ length: count }, (_, i) => {
@@ -86,12 +86,12 @@ export class OverlayWorld {
 
     for (const members of this.#groups) {
       for (const { peer } of members) {
-        this.give(peer, { kind: 'group', group: 'home', members })
+        this.dispatch(peer, { kind: 'group', group: 'home', members })
       }
     }
 
     for (const { peer } of all) {
-      this.give(peer, { kind: 'size', size: all.length })
+      this.dispatch(peer, { kind: 'size', size: all.length })
     }
   }
 
@@ -101,7 +101,7 @@ export class OverlayWorld {
 
     for (const [other, held] of this.held) {
       if (held.has(peer)) {
-        this.give(other, { kind: 'link', peer, state: 'failed' })
+        this.dispatch(other, { kind: 'link', peer, state: 'failed' })
       }
     }
   }
@@ -117,13 +117,13 @@ export class OverlayWorld {
 
       for (const [peer, { wakeAtMs }] of this.machines) {
         if (wakeAtMs !== undefined && wakeAtMs <= this.nowMs) {
-          this.give(peer, { kind: 'wake' })
+          this.dispatch(peer, { kind: 'wake' })
         }
       }
     }
   }
 
-  give(peer: string, input: TopologyInput): void {
+  dispatch(peer: string, input: TopologyInput): void {
     if (this.#inputs.push([peer, input]) > 1) {
       return
     }
@@ -139,7 +139,7 @@ export class OverlayWorld {
 
   send(from: string, to: string, message: TopologyMessage): void {
     if (this.machines.has(to)) {
-      this.give(to, { kind: 'message', peer: from, message, member: this.members.get(from) })
+      this.dispatch(to, { kind: 'message', peer: from, message, member: this.members.get(from) })
     } else if (this.members.has(to) && message.kind === 'graft') {
       this.send(to, from, { kind: 'accept' })
     }
@@ -149,8 +149,8 @@ export class OverlayWorld {
     return this.machines.get(peer) as Topology
   }
 
-  neighboursOf(peer: string): Member[] {
-    return this.machine(peer).neighbours.map((other) => this.members.get(other) as Member)
+  neighboursOf(peer: string): OverlayMember[] {
+    return this.machine(peer).neighbours.map((other) => this.members.get(other) as OverlayMember)
   }
 
   /**
@@ -174,10 +174,10 @@ export class OverlayWorld {
 
   /** Publishes a placement. The new roster reaches the group within a second. */
   #place(peer: string, placement: Placement | undefined): void {
-    const member = { ...(this.members.get(peer) as Member), placement }
+    const member = { ...(this.members.get(peer) as OverlayMember), placement }
     this.members.set(peer, member)
     this.placements++
-    this.give(peer, { kind: 'self', member })
+    this.dispatch(peer, { kind: 'self', member })
   }
 
   #sendRosters(): void {
@@ -188,7 +188,7 @@ export class OverlayWorld {
 
       const members = before.flatMap(({ peer }) => this.members.get(peer) ?? [])
       for (const { peer } of members) {
-        this.give(peer, { kind: 'group', group: 'home', members })
+        this.dispatch(peer, { kind: 'group', group: 'home', members })
       }
 
       return members
@@ -210,7 +210,7 @@ export class OverlayWorld {
     }
 
     if (effect.kind === 'temporaryJoin' && effect.isWanted) {
-      this.give(from, {
+      this.dispatch(from, {
         kind: 'group',
         group: 'temporary',
         members: this.#groups[this.#random.below(this.#groups.length)] ?? [],
@@ -230,7 +230,7 @@ export class OverlayWorld {
 
     const other = this.members.get(effect.peer)
     const roundTripMs = other && this.roundTripMs(this.members.get(from) ?? other, other)
-    this.give(from, {
+    this.dispatch(from, {
       kind: 'link',
       peer: effect.peer,
       state: other === undefined ? 'failed' : 'up',

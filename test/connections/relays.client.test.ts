@@ -15,7 +15,7 @@ import { connect, type NodeOptions } from '../../client/node.ts'
 import {
   type CircuitFrame,
   encodeFrame,
-  keyOf,
+  toEndpointKey,
   tryDecodeFrame,
 } from '../../protocol/connections/frames.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -164,7 +164,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   await expect.poll(() => [laptop, phone, relay].map(directLinks), patiently).toEqual([1, 1, 2])
   const flood = encodeFrame({
     kind: 'forward',
-    peer: keyOf(getFeatureHost(phone.waypost, 'test').self),
+    peer: toEndpointKey(getFeatureHost(phone.waypost, 'test').self),
     as: 'record',
     bytes: new Uint8Array(60_000),
   })
@@ -209,7 +209,7 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
   const edge = await startEdge()
   const open = async () => getFeatureHost((await member(edge)).waypost, 'connections')
   const [ada, bob, mallory] = [await open(), await open(), await open()]
-  const [from, to] = [keyOf(ada.self), keyOf(bob.self)]
+  const [from, to] = [toEndpointKey(ada.self), toEndpointKey(bob.self)]
   const circuit = { relay: 'relay', number: 7 }
   const request = await signRequest(ada, 'roomRequest', to, circuit)
   const forged = await signRequest(
@@ -239,9 +239,12 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   const ada = getFeatureHost(stranger, 'connections')
   const relay = getFeatureHost(mallory.waypost, 'connections')
   const receiver = getFeatureHost(bob.waypost, 'connections').self
-  const route = { relay: keyOf(relay.self), number: 1 }
+  const route = { relay: toEndpointKey(relay.self), number: 1 }
   const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
-    relay.peers.send(receiver, encodeFrame({ kind: 'forwarded', as, peer: keyOf(ada.self), bytes }))
+    relay.peers.send(
+      receiver,
+      encodeFrame({ kind: 'forwarded', as, peer: toEndpointKey(ada.self), bytes }),
+    )
   const expectAtBob = (circuits: number, drops = {}) =>
     expect
       .poll(() => reportOf(bob.waypost), patiently)
@@ -250,12 +253,15 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   await forward('record', Uint8Array.of(1))
   await forward(
     'overlayRequest',
-    await signRequest(relay, 'overlayRequest', keyOf(receiver), route),
+    await signRequest(relay, 'overlayRequest', toEndpointKey(receiver), route),
   )
-  await forward('overlayRequest', await signRequest(ada, 'roomRequest', keyOf(receiver), route))
+  await forward(
+    'overlayRequest',
+    await signRequest(ada, 'roomRequest', toEndpointKey(receiver), route),
+  )
   await expectAtBob(0, { malformed: 2 })
 
-  const request = await signRequest(ada, 'overlayRequest', keyOf(receiver), route)
+  const request = await signRequest(ada, 'overlayRequest', toEndpointKey(receiver), route)
   await forward('overlayRequest', request)
   await expectAtBob(1)
 

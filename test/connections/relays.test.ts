@@ -93,8 +93,8 @@ it('replaces a relay that makes the best offer and delivers nothing, and halves 
   pass(2_000, ['two'])
   expect(table.circuits.get('z')).toMatchObject({ relay: 'one' })
   pass(RELAY_SILENCE_MS + 120_000, ['two'])
-  expect([relayTo('z'), table.recordOf('one').reputation]).toEqual(['two', 0.25])
-  expect(table.recordOf('two').reputation).toBeGreaterThan(0.9)
+  expect([relayTo('z'), table.getRelayRecord('one').reputation]).toEqual(['two', 0.25])
+  expect(table.getRelayRecord('two').reputation).toBeGreaterThan(0.9)
 })
 
 it('still prefers the better reputation after a failure has stopped excluding a relay', () => {
@@ -274,7 +274,7 @@ it('closes a circuit without blame when the edge is back, or when the peer has l
   members.delete('y')
   pass(1_000)
   expect(table.circuits.size).toBe(0)
-  expect(table.recordOf('one').reputation).toBeGreaterThan(0.5)
+  expect(table.getRelayRecord('one').reputation).toBeGreaterThan(0.5)
 })
 
 it('offers only direct neighbours in a common room, and only during an outage', () => {

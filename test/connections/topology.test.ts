@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { ShapeChoice } from '../../protocol/connections/topology/machine.ts'
-import { scoreOf } from '../../protocol/connections/topology/neighbour.ts'
+import { computeScore } from '../../protocol/connections/topology/neighbour.ts'
 import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
 import { CELLS, OverlayWorld } from './overlay-world.ts'
 
@@ -187,9 +187,9 @@ describe('topology maintenance', () => {
 
   it('awards a neighbour up to 50 points for latency, 30 for age and 20 for delivery ratio', () => {
     expect([
-      scoreOf(0, 2 * HOUR_MS, 1),
-      scoreOf(200, HOUR_MS / 2, 0.5),
-      scoreOf(900, 0, 0),
+      computeScore(0, 2 * HOUR_MS, 1),
+      computeScore(200, HOUR_MS / 2, 0.5),
+      computeScore(900, 0, 0),
     ]).toEqual([100, 50, 0])
   })
 })

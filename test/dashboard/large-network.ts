@@ -27,7 +27,7 @@ export interface LargeOptions {
 export class LargeNetwork {
   readonly url: string
   readonly #server: Server
-  readonly #topology: ReturnType<typeof topologyOf>
+  readonly #topology: ReturnType<typeof buildTopology>
   readonly #atMs: number
   /**
    * The requests that are held while the server is paused. Undefined while it is responding
@@ -39,7 +39,7 @@ export class LargeNetwork {
     this.#server = server
     this.url = url
     this.#atMs = Date.now()
-    this.#topology = topologyOf(options, this.#atMs)
+    this.#topology = buildTopology(options, this.#atMs)
   }
 
   static async start(options: LargeOptions): Promise<LargeNetwork> {
@@ -184,7 +184,7 @@ const QUEUES = { network: 'default', ...BACKLOG, mail: MAIL }
 
 const MINUTE_MS = 60_000
 
-function topologyOf(
+function buildTopology(
   { peers: many, rooms: roomCount, links: linkCount }: LargeOptions,
   atMs: number,
 ) {

@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import {
   ConditionUpdates,
-  conditionOf,
   EMPTY_QUEUES,
+  evaluateCondition,
   NORMAL,
 } from '../../protocol/monitoring/condition.ts'
 
@@ -12,7 +12,7 @@ const EVERY_MS = 180_000
 const QUIET = { delivered: 0, failed: 0, links: [], queueDepth: EMPTY_QUEUES }
 
 const withBacklog = (normal: number) =>
-  conditionOf({ ...QUIET, queueDepth: { ...EMPTY_QUEUES, normal } })
+  evaluateCondition({ ...QUIET, queueDepth: { ...EMPTY_QUEUES, normal } })
 
 it.each([
   ['healthy', { delivered: 95, failed: 5 }],
@@ -26,7 +26,7 @@ it.each([
   ['unhealthy', { links: [{ roundTripMs: 2_000 }] }],
   ['unhealthy', { links: [{ loss: 0.5 }] }],
 ])('a peer is %s with %j', (status, observed) => {
-  expect(conditionOf({ ...QUIET, ...observed }).status).toBe(status)
+  expect(evaluateCondition({ ...QUIET, ...observed }).status).toBe(status)
 })
 
 it('a healthy client without a backlog sends nothing, and others repeat their condition', () => {

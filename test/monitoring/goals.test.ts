@@ -4,11 +4,12 @@
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts } from '../../protocol/monitoring/alerts.ts'
+import { addClientCounts } from '../../protocol/monitoring/client-counts.ts'
 import { encodeReport, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
-import { goalsOf, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
+import { evaluateGoals, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
+import { estimateDiameter, linkMetrics } from '../../protocol/monitoring/link-metrics.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
-import { addClientCounts, diameterOf, linkMetrics } from '../../protocol/monitoring/room-monitor.ts'
-import { detailsOf } from '../../protocol/monitoring/view.ts'
+import { summarizeDetails } from '../../protocol/monitoring/view.ts'
 import { summaryOf } from './summaries.ts'
 
 const REPORT = { native: true, delivered: 0, failed: 0, links: [] }
@@ -49,7 +50,8 @@ describe('metrics', () => {
   })
 
   it('states how many messages a loss rate is based on, and names the region if there is one', () => {
-    const textOf = (metrics: Metrics) => goalsOf(metrics).find(({ name }) => name === 'loss')?.value
+    const textOf = (metrics: Metrics) =>
+      evaluateGoals(metrics).find(({ name }) => name === 'loss')?.value
     const text = '1 of 50 reported messages (2 %) were not acknowledged by their recipient'
     expect(textOf({ 'delivered unknown': 49, 'undelivered unknown': 1 })).toBe(text)
     expect(textOf(reported(1, { delivered: 49, failed: 1 }))).toBe(
@@ -81,7 +83,7 @@ describe('metrics', () => {
     }
 
     addRoundTrip(metrics, 'edgeRtt', 'oc', 900)
-    expect(goalsOf(metrics)[1]).toMatchObject({
+    expect(evaluateGoals(metrics)[1]).toMatchObject({
       state: 'missed',
       isAlarming: true,
       value: expect.stringMatching(/\d ms .* sam$/),
@@ -102,7 +104,7 @@ describe('metrics', () => {
 
     expect(metrics['rooms split']).toBe(1)
     expect(
-      detailsOf(metrics).pairs.map(({ regions, rttMs }) => [
+      summarizeDetails(metrics).pairs.map(({ regions, rttMs }) => [
         new Set(regions).size,
         Math.round(Number(rttMs) / 30),
       ]),
@@ -113,7 +115,7 @@ describe('metrics', () => {
   })
 
   it('finds the diameter of a chain when the search starts in its middle', () => {
-    expect(diameterOf([[1, 2], [0, 3], [0, 4], [1], [2]])).toBe(4)
+    expect(estimateDiameter([[1, 2], [0, 3], [0, 4], [1], [2]])).toBe(4)
   })
 })
 

@@ -2,8 +2,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type Evidence, evaluateHealth, healthOf } from '../../protocol/monitoring/health.ts'
-import { addRoundTrip, percentileOf } from '../../protocol/monitoring/metrics.ts'
+import { computeHealth, type Evidence, evaluateHealth } from '../../protocol/monitoring/health.ts'
+import { addRoundTrip, readPercentile } from '../../protocol/monitoring/metrics.ts'
 import { summaryOf } from './summaries.ts'
 
 const GOOD: Evidence = {
@@ -54,11 +54,13 @@ it('estimates round-trip percentiles to within 20 %', () => {
         addRoundTrip(metrics, 'linkRtt', 'oc/oc', each)
       }
 
-      expect(Math.abs(Number(percentileOf(metrics, 'linkRtt', 0.5).ms) / ms - 1)).toBeLessThan(0.2)
+      expect(Math.abs(Number(readPercentile(metrics, 'linkRtt', 0.5).ms) / ms - 1)).toBeLessThan(
+        0.2,
+      )
     }),
   )
 
-  expect(percentileOf({}, 'linkRtt', 0.5).ms).toBe(null)
+  expect(readPercentile({}, 'linkRtt', 0.5).ms).toBe(null)
 })
 
 const MINUTE_MS = 60_000
@@ -69,7 +71,7 @@ it('network health: counts a peer that is in several rooms once, using whichever
     summaryOf({ members: [1, 2, 3], regions: ['wnam', 'enam'] }),
     summaryOf({ members: [3, 4, 1], regions: ['weur'] }),
   ]
-  const { peers, regions } = healthOf({ ...EMPTY, rooms }, MINUTE_MS, 0)
+  const { peers, regions } = computeHealth({ ...EMPTY, rooms }, MINUTE_MS, 0)
   expect([peers, regions]).toEqual([4, { wnam: 1, enam: 1, weur: 1, unknown: 1 }])
 })
 
@@ -77,7 +79,7 @@ it('averages counts over the period, and carries gauges forward until their room
   const minutes = [0, 3].map((minute) => {
     return { atMs: minute * MINUTE_MS, counts: { messages: 30 }, gauges: { size: 2, sources: 1 } }
   })
-  const { history } = healthOf({ ...EMPTY, minutes }, 3 * MINUTE_MS, 24 * MINUTE_MS)
+  const { history } = computeHealth({ ...EMPTY, minutes }, 3 * MINUTE_MS, 24 * MINUTE_MS)
   expect(history.slice(0, 7).map(({ messages }) => messages)).toEqual([10, 10, 10, 10, 10, 10, 0])
   expect(history.map(({ peers }) => peers)).toEqual([...Array(24).fill(2), 0])
 })

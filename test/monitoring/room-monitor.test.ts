@@ -3,21 +3,21 @@
 
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
-import { backlogOf } from '../../protocol/monitoring/health.ts'
+import { computeBacklog } from '../../protocol/monitoring/health.ts'
 import {
   LISTED_MEMBERS_MAX,
   type MonitoredMember,
-  REPORT_MESSAGES_MAX,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
 import {
+  buildTopology,
   distinctPeers,
   findPeer,
   type RoomDetail,
   roomsOfPeer,
-  topologyOf,
 } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
@@ -165,14 +165,14 @@ describe('the status of peers', () => {
     const { watch, members } = room(2)
     const queueDepth = { critical: 0, high: 5, normal: 2 ** 32 - 1, low: 0 }
     watch.receiveCondition(100, { status: 'healthy', queueDepth }, 1_000)
-    expect(backlogOf(watch.report(members, 1_000).gauges ?? {})).toEqual({
+    expect(computeBacklog(watch.report(members, 1_000).gauges ?? {})).toEqual({
       depth: 100_005,
       queueDepth: { ...queueDepth, normal: 100_000 },
       backloggedPeers: 1,
     })
 
     watch.removed(member(0), false, 2_000)
-    expect(backlogOf(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
+    expect(computeBacklog(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
     expect(watch.conditions.size).toBe(0)
   })
 
@@ -217,7 +217,7 @@ it('joins the two ends of a link between groups, and marks one that only one end
 
   const groups = [groupOf(0, [1], 30), groupOf(1, [0], 20), groupOf(2, [0, 0, 2], 10)]
 
-  expect(topologyOf(() => groups, 10).links).toHaveLength(2)
+  expect(buildTopology(() => groups, 10).links).toHaveLength(2)
   expect(findPeer(groups, idText(0)).links).toEqual([
     { peer: idText(1), path: 'direct', rttMs: 20, oneSided: false },
     { peer: idText(2), path: 'direct', rttMs: 10, oneSided: true },

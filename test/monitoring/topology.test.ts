@@ -3,12 +3,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { findPeer, TOPOLOGY_LINKS_MAX, topologyOf } from '../../protocol/monitoring/topology.ts'
+import { buildTopology, findPeer, TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
 const id = (number: number) => peerIdText(idOf(number))
 const topology = (rooms: readonly TestRoom[], limit: number) =>
-  topologyOf(() => rooms.map(summaryOf), limit)
+  buildTopology(() => rooms.map(summaryOf), limit)
 
 const ROOMS: readonly TestRoom[] = [
   { room: 'a', members: [1, 2], links: [[0, 1, { oneSided: true }]] },

@@ -38,7 +38,7 @@ const PREFIX_BYTES = 3
 const MAC_BYTES = 12
 
 /** Returns undefined if the platform provides no location for the request. */
-async function originOf(c: EdgeContext): Promise<Origin | undefined> {
+async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
   const provider = cfOf(c.req.raw).asn
   const address = addressOf(c.req.raw)
   if (typeof provider !== 'number' || address === undefined) {
@@ -68,14 +68,16 @@ async function readTicket(
   tab: string,
 ): Promise<Origin | undefined> {
   const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
-  if (!(Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS)) {
+
+  // If the ticket is malformed, its age is NaN, which fails this comparison too.
+  const isFresh = Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS
+  if (!isFresh) {
     return undefined
   }
 
   const origin = { provider: Number(provider), prefix }
-  return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket))
-    ? origin
-    : undefined
+  const expected = await makeTicket(c, origin, tab, Number(hour))
+  return equalMacs(utf8(expected), utf8(ticket)) ? origin : undefined
 }
 
 const nat = s.oneOf(NAT_TYPES)
@@ -99,7 +101,7 @@ export const attemptRoutes: Routes = {
       },
     },
     errors: { 400: ['malformed'] },
-    handler: report,
+    handler: reportAttempt,
   },
 }
 
@@ -121,21 +123,21 @@ export const attemptsField = s.optional(
 
 export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?: AttemptInfo }> {
   const tab = c.req.query('tab')
-  const origin = tab === undefined || reportPeriodMs(c.env) === 0 ? undefined : await originOf(c)
-  if (tab === undefined || origin === undefined) {
+  if (tab === undefined || reportPeriodMs(c.env) === 0) {
+    return {}
+  }
+
+  const origin = await getOrigin(c)
+  if (origin === undefined) {
     return {}
   }
 
   const ticket = await makeTicket(c, origin, tab)
-  return {
-    attempts: {
-      ticket,
-      rarelyWorking: [...(directAttempts.rarelyWorking.get(origin.provider) ?? [])],
-    },
-  }
+  const rarelyWorking = directAttempts.rarelyWorking.get(origin.provider) ?? []
+  return { attempts: { ticket, rarelyWorking: [...rarelyWorking] } }
 }
 
-async function report(c: EdgeContext): Promise<Response> {
+async function reportAttempt(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer: other } = c.get('body') as s.TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer) {
@@ -147,14 +149,14 @@ async function report(c: EdgeContext): Promise<Response> {
     )
   }
 
-  const own = await originOf(c)
+  const own = await getOrigin(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)
     const { waiting } = directAttempts
 
     // Reports from a single address prefix must not be able to fill the buffer.
-    const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
-    if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX) {
+    const fromSamePrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
+    if (waiting.length < ATTEMPTS_WAITING_MAX && fromSamePrefix < ATTEMPT_REPORTS_MAX) {
       waiting.push({
         ends: [
           { ...own, nat },

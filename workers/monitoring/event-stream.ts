@@ -6,14 +6,20 @@ import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
-import { blacklistOf } from '../admin/blacklist/index.ts'
+import { getBlacklist } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
 import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
+import {
+  getNetworkStatus,
+  maySeePeers,
+  SHARED_FOR_MS,
+  sharedForMs,
+  WHO_SEES,
+} from './shared-reads.ts'
 import { sharedTopology } from './topology.ts'
 
 interface OpenStream {
@@ -130,17 +136,20 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   const encoder = new TextEncoder()
   const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
   const endAtMs = Date.now() + WATCH_FOR_MS
-  let events = 0
-  let before: Snapshot | undefined
   const cancelled = new AbortController()
-  const formatEvent = (event: string, data: unknown) =>
-    `id: ${++events}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
+  let previous: Snapshot | undefined
+  let lastEventId = 0
+
+  const formatEvent = ({ event, data }: Change) => {
+    lastEventId++
+    return `id: ${lastEventId}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
+  }
 
   return new ReadableStream<Uint8Array>(
     {
       async pull(controller) {
-        const first = before === undefined
-        if (!first) {
+        const isFirst = previous === undefined
+        if (!isFirst) {
           await sleep(everyMs, cancelled.signal).catch(() => {})
         }
 
@@ -152,18 +161,18 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
           return controller.close()
         }
 
-        const now = await takeSnapshot(watched)
+        const current = await takeSnapshot(watched)
         if (cancelled.signal.aborted) {
           return
         }
 
-        const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
-        before = now
+        const chunks = listChanges(previous, current).map(formatEvent)
+        previous = current
 
         // Send a comment even if nothing has changed, because only a write reveals that the client
         // is gone.
         const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
-        controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
+        controller.enqueue(encoder.encode(isFirst ? `retry: ${RETRY_MS}\n\n${text}` : text))
       },
       cancel() {
         cancelled.abort()
@@ -176,9 +185,11 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
 
 async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   const network = c.get('network')
-  const { mail: _, history: __, ...health } = (await statusOf(c, network)).health
-  const peers = maySee ? (await sharedTopology(c, WATCH_PEERS_MAX)).peers : []
-  const listings = maySee ? await blacklistOf(c, network).listings() : []
+  const status = await getNetworkStatus(c, network)
+  const { mail: _mail, history: _history, ...health } = status.health
+
+  const { peers } = maySee ? await sharedTopology(c, WATCH_PEERS_MAX) : { peers: [] }
+  const listings = maySee ? await getBlacklist(c, network).listings() : []
 
   return {
     health: { network, ...health },
@@ -187,48 +198,51 @@ async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   }
 }
 
-type Change = readonly [event: string, data: unknown]
+interface Change {
+  readonly event: string
+  readonly data: unknown
+}
 
-function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
-  if (before === undefined) {
-    return [['health', now.health]]
+function listChanges(previous: Snapshot | undefined, current: Snapshot): readonly Change[] {
+  if (previous === undefined) {
+    return [{ event: 'health', data: current.health }]
   }
 
-  const [was, is] = [before, now].map(({ health }) => JSON.stringify({ ...health, atMs: 0 }))
-  const events: Change[] = was === is ? [] : [['health', now.health]]
+  const changes: Change[] = []
 
-  for (const [id, region] of now.peers) {
-    if (!before.peers.has(id)) {
-      events.push(['peer-joined', { id, region }])
-    }
+  const withoutTime = ({ health }: Snapshot) => JSON.stringify({ ...health, atMs: 0 })
+  if (withoutTime(previous) !== withoutTime(current)) {
+    changes.push({ event: 'health', data: current.health })
   }
 
-  for (const [id, region] of before.peers) {
-    if (!now.peers.has(id)) {
-      events.push(['peer-left', { id, region }])
-    }
+  for (const [id, region] of entriesNotIn(current.peers, previous.peers)) {
+    changes.push({ event: 'peer-joined', data: { id, region } })
   }
 
-  for (const [id, listing] of now.listed) {
-    if (!before.listed.has(id)) {
-      events.push(['blacklisted', listing])
-    }
+  for (const [id, region] of entriesNotIn(previous.peers, current.peers)) {
+    changes.push({ event: 'peer-left', data: { id, region } })
   }
 
-  for (const id of before.listed.keys()) {
-    if (!now.listed.has(id)) {
-      events.push(['unblacklisted', { id }])
-    }
+  for (const [, listing] of entriesNotIn(current.listed, previous.listed)) {
+    changes.push({ event: 'blacklisted', data: listing })
+  }
+
+  for (const [id] of entriesNotIn(previous.listed, current.listed)) {
+    changes.push({ event: 'unblacklisted', data: { id } })
   }
 
   // We ignore counts that have decreased, because a decrease only means that old refusals have left
   // the measurement window.
-  const more = Object.entries(now.health.refusals)
-    .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
+  const newRefusals = Object.entries(current.health.refusals)
+    .map(([code, count]) => [code, count - (previous.health.refusals[code] ?? 0)] as const)
     .filter(([, count]) => count > 0)
-  if (more.length > 0) {
-    events.push(['refusals', Object.fromEntries(more)])
+  if (newRefusals.length > 0) {
+    changes.push({ event: 'refusals', data: Object.fromEntries(newRefusals) })
   }
 
-  return events
+  return changes
+}
+
+function entriesNotIn<Value>(map: ReadonlyMap<string, Value>, other: ReadonlyMap<string, Value>) {
+  return [...map].filter(([key]) => !other.has(key))
 }

@@ -5,7 +5,7 @@ import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { sharedForMs, statusOf } from './shared-reads.ts'
+import { getNetworkStatus, sharedForMs } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])
 export const rttMs = s.nullable(
@@ -185,7 +185,7 @@ export const healthRoutes: Routes = {
 
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const { health } = await statusOf(c, network)
+  const { health } = await getNetworkStatus(c, network)
   const body: s.TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
 
   return c.json(body)
@@ -193,7 +193,7 @@ async function networkHealth(c: EdgeContext): Promise<Response> {
 
 async function queueStats(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const { queues } = await statusOf(c, network)
+  const { queues } = await getNetworkStatus(c, network)
   const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,

@@ -9,7 +9,7 @@ import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
-import type { Raised } from '../../protocol/monitoring/alerts.ts'
+import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
@@ -44,7 +44,7 @@ let flushAtMs = 0
  */
 export function raiseAlert(
   { env, context }: Pick<Exchange, 'env' | 'context'>,
-  alert: Raised,
+  alert: RaisedAlert,
 ): void {
   context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
 }

@@ -14,7 +14,8 @@ export const ALERT_URL = secret(
   "A webhook, such as Slack's, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard",
   (name, given) => {
     const url = URL.canParse(given) ? new URL(given) : undefined
-    if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === '')) {
+    const isHttp = url?.protocol === 'http:' || url?.protocol === 'https:'
+    if (given === '' || (isHttp && url.username === '')) {
       return given
     }
 
@@ -128,9 +129,11 @@ async function deploymentMetrics(c: EdgeContext): Promise<Response> {
   const { range = 'hour', until } = c.req.query()
   await flushMetrics(c.env)
 
-  const view: s.TypeOf<typeof DeploymentMetrics> = await metricsService(c.env).deployment(
+  const untilMs = until ? Number(until) : undefined
+  const service = metricsService(c.env)
+  const view: s.TypeOf<typeof DeploymentMetrics> = await service.deployment(
     range as RangeName,
-    until ? Number(until) : undefined,
+    untilMs,
   )
 
   return c.json(view)

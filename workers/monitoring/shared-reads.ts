@@ -45,7 +45,8 @@ export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
     return false
   }
 
-  return (await refuseUnlessAdmin(c)) ?? true
+  const refusal = await refuseUnlessAdmin(c)
+  return refusal ?? true
 }
 
 /**
@@ -74,7 +75,7 @@ export function sharedForMs(c: EdgeContext): number {
   return Math.min(SHARED_FOR_MS, Math.round(reportPeriodMs(c.env) / 12) || SHARED_FOR_MS)
 }
 
-export function statusOf(c: EdgeContext, network: string): Promise<NetworkStatus> {
+export function getNetworkStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
   return shared(c, `status/${network}`, () => metricsService(c.env).status(network))
 }
 
@@ -84,7 +85,8 @@ export function statusOf(c: EdgeContext, network: string): Promise<NetworkStatus
  */
 export async function shared<T>(c: EdgeContext, key: string, load: () => Promise<T>): Promise<T> {
   const maxAgeMs = sharedForMs(c)
-  return (await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))) as T
+  const answer = await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))
+  return answer as T
 }
 
 async function loadThroughCache(

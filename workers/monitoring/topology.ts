@@ -3,7 +3,7 @@
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { PEER_STATUSES } from '../../protocol/monitoring/topology.ts'
-import { blacklistOf, Listing } from '../admin/blacklist/index.ts'
+import { getBlacklist, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
@@ -148,7 +148,9 @@ const RESTRICTED = {
 } as const
 
 async function networkTopology(c: EdgeContext): Promise<Response> {
-  const [network, atMs] = [c.get('network'), Date.now()]
+  const network = c.get('network')
+  const atMs = Date.now()
+
   const maySee = await maySeePeers(c)
   if (maySee instanceof Response) {
     return maySee
@@ -157,7 +159,9 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c))) {
+
+  const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
+  if (!hasUserIds || (await maySeeUserIds(c))) {
     return c.json(body)
   }
 
@@ -179,7 +183,7 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(id)
   const [found, blacklisted = null] = await Promise.all([
     metricsService(c.env).peer(network, id),
-    blacklistOf(c, network).listing(peer),
+    getBlacklist(c, network).listing(peer),
   ])
   if (found.status === undefined && blacklisted === null) {
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')

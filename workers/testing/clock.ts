@@ -39,14 +39,17 @@ export const clock = {
   /**
    * Converts a timestamp that workerd recorded to the time that this clock showed at that moment.
    */
-  fromSystem: (atMs: number) =>
-    atMs + ((jumps.findLast(({ systemMs }) => systemMs <= atMs) ?? jumps[0])?.aheadMs ?? 0),
+  fromSystem(atMs: number): number {
+    const jump = jumps.findLast(({ systemMs }) => systemMs <= atMs) ?? jumps[0]
+    return atMs + (jump?.aheadMs ?? 0)
+  },
 
   /** Moves the clock forward, and waits for the timers that are now due to fire. */
   async jumpTo(atMs: number): Promise<void> {
     clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
 
-    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_MAX) {
+    jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs })
+    if (jumps.length > JUMPS_MAX) {
       jumps.shift()
     }
 
@@ -63,7 +66,11 @@ export const clock = {
   },
 }
 
-function startTimer(callback: () => void, delayMs: number, repeats: boolean): number {
+function startTimer(
+  callback: () => void,
+  delayMs: number,
+  { repeats }: { repeats: boolean },
+): number {
   const id = ++lastTimerId
   const timer: Timer = { dueAtMs: Date.now() + delayMs, release: clock.onTimer() }
   const wait = () => {
@@ -105,18 +112,19 @@ function clearTimer(id: number): void {
 }
 
 const timerFunction =
-  (repeats: boolean) =>
+  ({ repeats }: { repeats: boolean }) =>
   (callback: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]) =>
-    startTimer(() => callback(...args), delayMs, repeats)
+    startTimer(() => callback(...args), delayMs, { repeats })
 
 const systemPerformanceNow = performance.now.bind(performance)
 
 Date.now = () => system.now() + clock.aheadMs
 performance.now = () => systemPerformanceNow() + clock.aheadMs
-scheduler.wait = (delayMs) => new Promise((resolve) => startTimer(resolve, delayMs, false))
+scheduler.wait = (delayMs) =>
+  new Promise((resolve) => startTimer(resolve, delayMs, { repeats: false }))
 Object.assign(globalThis, {
-  setTimeout: timerFunction(false),
-  setInterval: timerFunction(true),
+  setTimeout: timerFunction({ repeats: false }),
+  setInterval: timerFunction({ repeats: true }),
   clearTimeout: clearTimer,
   clearInterval: clearTimer,
 })

@@ -72,7 +72,12 @@ function limitCache(cache: Cache, plan: Plan): Cache {
 
 function countSubrequest(plan: Plan): void {
   const invocation = invocations.getStore()
-  if (invocation !== undefined && ++invocation.subrequests > SUBREQUESTS_MAX[plan]) {
+  if (invocation === undefined) {
+    return
+  }
+
+  invocation.subrequests++
+  if (invocation.subrequests > SUBREQUESTS_MAX[plan]) {
     throw new Error('Too many subrequests.')
   }
 }

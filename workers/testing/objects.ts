@@ -32,11 +32,11 @@ export const objects = new Map<string, ObjectRecord>()
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
-function recordOf(className: string, binding: string, id: DurableObjectId): ObjectRecord {
+function getRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
   const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
-  const record =
-    objects.get(`${id}`) ??
-    new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
+  const label = service ? `${className}#${service}` : className
+
+  const record = objects.get(`${id}`) ?? new ObjectRecord(label, binding, id)
   objects.set(`${id}`, record)
 
   return record
@@ -47,7 +47,8 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
   const metered = ([binding, className]: [string, string]) => {
     const namespace = namespaces[binding] as Namespaces[string]
     const get = (id: DurableObjectId) => {
-      const target = { stub: namespace.get(id), object: recordOf(className, binding, id) }
+      const target = { stub: namespace.get(id), object: getRecord(className, binding, id) }
+      // A stub must have no `then`, or awaiting it would count as a call.
       const method = (name: string | symbol) =>
         typeof name === 'string' && name !== 'then'
           ? (...args: unknown[]) => callObject(target, name, args, options)
@@ -71,7 +72,8 @@ async function callObject(
   { latencyMs, plan }: PlatformOptions,
 ): Promise<unknown> {
   const caller = invocations.getStore() ?? newInvocation('unknown')
-  if (++caller.objectCalls > OBJECT_CALLS_MAX[plan]) {
+  caller.objectCalls++
+  if (caller.objectCalls > OBJECT_CALLS_MAX[plan]) {
     throw new Error('Too many API requests by single worker invocation.')
   }
 
@@ -83,6 +85,7 @@ async function callObject(
   const callId = `${++lastCallId}`
   const chainBefore = caller.chain
   const release = caller.object?.hold()
+
   count('calls', callee.label)
   caller.calls.push(callee.label)
   callsInProgress.set(callId, callee)
@@ -93,9 +96,9 @@ async function callObject(
       await system.sleep(latencyMs / 2)
     }
 
-    const answer = await (method === 'fetch'
-      ? fetchObject(stub, callId, args)
-      : stub.invoke(callId, method, args))
+    const call =
+      method === 'fetch' ? fetchObject(stub, callId, args) : stub.invoke(callId, method, args)
+    const answer = await call
     nestedChain = callee.chain
 
     if (latencyMs > 0) {
@@ -134,13 +137,15 @@ export class ObjectHost extends DurableObject {
 
   constructor(ctx: DurableObjectState, { className, binding, Class, env, version }: ObjectCode) {
     super(ctx, {})
-    const object = recordOf(className, binding, ctx.id)
+    const object = getRecord(className, binding, ctx.id)
     object.stopped()
     object.version = version
     count('wakeUps', object.label)
+
     limitStorage(ctx.storage)
     meterStorage(ctx.storage, object)
     watchContext(ctx, object)
+
     this.#object = object
     this.#instance = invocations.run(
       newInvocation(`${object.label}.constructor`, object),
@@ -157,11 +162,8 @@ export class ObjectHost extends DurableObject {
   }
 
   override async fetch(request: Request): Promise<Response> {
-    const response = (await this.#dispatch(
-      'fetch',
-      [request],
-      request.headers.get(CALL_HEADER),
-    )) as Response
+    const callId = request.headers.get(CALL_HEADER)
+    const response = (await this.#dispatch('fetch', [request], callId)) as Response
 
     if (response.webSocket) {
       response.headers.set(SOCKET_HEADER, `${this.ctx.id}`)

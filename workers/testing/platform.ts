@@ -124,10 +124,10 @@ export class Platform implements Controls, Housekeeping {
     const response = await invocations.run(invocation, () =>
       module.default.fetch(request, env, context),
     )
+
     const { chain, calls } = invocation
-    if (
-      this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_MAX
-    ) {
+    this.#requests.push({ method, path, status: response.status, chain, calls })
+    if (this.#requests.length > REQUESTS_MAX) {
       this.#requests.shift()
     }
 
@@ -137,6 +137,7 @@ export class Platform implements Controls, Housekeeping {
   async advance(ms: number, { assumePings = true } = {}): Promise<void> {
     await settle()
 
+    // The clock stops at each alarm and timer on the way, so that they run in order.
     const aheadMs = clock.aheadMs + ms
     do {
       const untilMs = system.now() + aheadMs
@@ -202,6 +203,7 @@ export class Platform implements Controls, Housekeeping {
     this.#vars = changed
     this.#replacedAtMs.push(Date.now())
 
+    // Backdating the deployments makes every busy object overdue for its reset.
     if (!deferred) {
       this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
     }
@@ -257,8 +259,10 @@ export class Platform implements Controls, Housekeeping {
   #chooseIsolate(): Isolate {
     const slot = Math.floor(this.#randomIsolate() * this.#options.isolates)
     const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
-    this.#workerIsolates[slot] =
-      ++isolate.requests < this.#options.requestsPerIsolate ? isolate : undefined
+    isolate.requests++
+
+    const isUsedUp = isolate.requests >= this.#options.requestsPerIsolate
+    this.#workerIsolates[slot] = isUsedUp ? undefined : isolate
 
     return isolate
   }
@@ -278,13 +282,13 @@ export class Platform implements Controls, Housekeeping {
     for (const object of objects.values()) {
       if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
         // This call resets the object, and therefore always fails.
-        await this.#stubOf(object)
+        await this.#getStub(object)
           .reset()
           .catch(() => object.stopped())
       }
 
       if (clock.aheadMs > 0 && (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now()) {
-        await this.#stubOf(object).runDueAlarm()
+        await this.#getStub(object).runDueAlarm()
       }
     }
   }
@@ -299,7 +303,7 @@ export class Platform implements Controls, Housekeeping {
       object.stopped()
 
       try {
-        await unsafe.evict(this.#stubOf(object))
+        await unsafe.evict(this.#getStub(object))
         evicted++
       } catch (error) {
         // workerd may have hibernated the object already.
@@ -312,7 +316,7 @@ export class Platform implements Controls, Housekeeping {
     return evicted
   }
 
-  #stubOf({ binding, id }: ObjectRecord): DurableObjectStub<ObjectHost> {
+  #getStub({ binding, id }: ObjectRecord): DurableObjectStub<ObjectHost> {
     return (this.#namespaces[binding] as Namespaces[string]).get(id)
   }
 }

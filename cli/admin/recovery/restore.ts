@@ -1,7 +1,7 @@
 // `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
 // time.
 
-import { type Outcome, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import { type Outcome, storeName } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
@@ -74,7 +74,7 @@ export async function restoreFile(
     }
 
     if (outcome === 'skipped') {
-      counts.skippedStores.add(storeOf(page))
+      counts.skippedStores.add(storeName(page))
     }
 
     showProgress(`Restored ${plural(counts.restored, 'object')}`)
@@ -90,7 +90,7 @@ export async function restoreFile(
         continue
       }
 
-      if (only !== undefined && storeOf(page) !== only) {
+      if (only !== undefined && storeName(page) !== only) {
         continue
       }
 
@@ -120,7 +120,7 @@ async function rewind(
   }
 
   const allObjects = await listObjects(api, network)
-  const objects = allObjects.filter((object) => only === undefined || storeOf(object) === only)
+  const objects = allObjects.filter((object) => only === undefined || storeName(object) === only)
   say(`To undo this, restore with --at ${new Date().toISOString()}`)
 
   const problems: string[] = []

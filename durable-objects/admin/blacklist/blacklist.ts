@@ -73,20 +73,15 @@ export class Blacklist implements BlacklistService {
   }
 
   unlist(peer: Uint8Array): boolean {
-    return this.#receive({ kind: 'unlist', id: peerIdText(peer) }).some(
-      ({ kind }) => kind === 'unlisted',
-    )
+    const effects = this.#receive({ kind: 'unlist', id: peerIdText(peer) })
+    return effects.some(({ kind }) => kind === 'unlisted')
   }
 
   get #machine(): BlacklistMachine {
-    this.#loaded ??= new BlacklistMachine(
-      this.#tables
-        .read()
-        ?.select()
-        .from(offenders)
-        .all()
-        .map(({ offender }) => offender),
-    )
+    if (this.#loaded === undefined) {
+      const rows = this.#tables.read()?.select().from(offenders).all() ?? []
+      this.#loaded = new BlacklistMachine(rows.map(({ offender }) => offender))
+    }
 
     return this.#loaded
   }
@@ -105,6 +100,8 @@ export class Blacklist implements BlacklistService {
       this.#store(effects)
     } else {
       this.#unstored.add(input.id)
+
+      // The ban exists only in memory, so the object must not hibernate before it ends.
       setTimeout(() => {}, LISTING_TERMS_MS[0])
     }
 
@@ -114,7 +111,7 @@ export class Blacklist implements BlacklistService {
       }
     }
 
-    this.#list = this.#unstored.size > 0 ? listOf(this.listings()) : undefined
+    this.#list = this.#unstored.size > 0 ? toListedPeers(this.listings()) : undefined
     return effects
   }
 
@@ -132,26 +129,23 @@ export class Blacklist implements BlacklistService {
     for (const effect of effects) {
       if (effect.kind === 'forget') {
         db.delete(offenders).where(eq(offenders.id, effect.id)).run()
+      } else if (effect.kind === 'store') {
+        const row = { id: effect.offender.id, offender: effect.offender }
+        db.insert(offenders)
+          .values(row)
+          .onConflictDoUpdate({ target: offenders.id, set: row })
+          .run()
       }
-
-      if (effect.kind !== 'store') {
-        continue
-      }
-
-      const row = { id: effect.offender.id, offender: effect.offender }
-      db.insert(offenders).values(row).onConflictDoUpdate({ target: offenders.id, set: row }).run()
     }
 
-    const row = {
-      one: 1,
-      list: listOf(this.listings().filter(({ id }) => !this.#unstored.has(id))),
-    }
+    const storedListings = this.listings().filter(({ id }) => !this.#unstored.has(id))
+    const row = { one: 1, list: toListedPeers(storedListings) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
   }
 }
 
 /** The version is random, because a counter could repeat a value after a restore. */
-function listOf(listings: readonly Listing[]): ListedPeers {
+function toListedPeers(listings: readonly Listing[]): ListedPeers {
   return {
     version: crypto.randomUUID(),
     peers: listings.map(({ id, untilMs }) => ({ id, untilMs })),

@@ -9,8 +9,8 @@
 import {
   BlacklistCache,
   type BlacklistCopy,
+  banRetryAfterMs,
   blacklistClient,
-  retryAfterMsOf,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
   COPY_FRESH_MS,
@@ -21,7 +21,7 @@ import {
 import {
   OffenceCounter,
   type OffenceReport,
-  offenceOf,
+  toOffence,
 } from '../../../protocol/admin/blacklist/offences.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -36,7 +36,7 @@ class BlacklistAdmission implements PeerAdmission {
   readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
   /** The version of the list whose bans this object has applied to its sockets. */
-  #enforced: string | undefined
+  #enforcedVersion: string | undefined
   /** Number of messages since this object last fetched the list. */
   #messages = 0
   /**
@@ -51,7 +51,7 @@ class BlacklistAdmission implements PeerAdmission {
   }
 
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
-    const refusal = this.#refusalOf(peer)
+    const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
       // The peer may have been banned since the copy was made, so the object checks again as soon
       // as the copy is no longer fresh.
@@ -63,23 +63,24 @@ class BlacklistAdmission implements PeerAdmission {
 
     // A peer waits for the refresh only if it is banned in the cached list, because that ban may
     // have been lifted.
-    return refusal && refreshed.then(() => this.#refusalOf(peer))
+    return refusal && refreshed.then(() => this.#findRefusal(peer))
   }
 
   peerActive(): void {
-    const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
-    if (this.#needsFetch(ageMsMax)) {
+    this.#messages++
+
+    const isBusy = this.#messages >= MESSAGES_PER_CHECK
+    if (this.#needsFetch(isBusy ? COPY_FRESH_MS : COPY_QUIET_MS)) {
       void this.refresh()
-    }
-    // Another object in this isolate has fetched a new list. We apply that list in a microtask, so
-    // that the current message is handled before any socket closes.
-    else if (this.#enforced !== this.#copy.version) {
+    } else if (this.#enforcedVersion !== this.#copy.version) {
+      // Another object in this isolate has fetched a new list. We apply that list in a microtask,
+      // so that the current message is handled before any socket closes.
       queueMicrotask(() => this.#enforce())
     }
   }
 
   dropped(peer: Uint8Array, reason: string): void {
-    const offence = offenceOf(reason)
+    const offence = toOffence(reason)
     const report = offence && this.#offences.count(peer, offence)
     if (report !== undefined) {
       void this.refresh(report)
@@ -96,9 +97,11 @@ class BlacklistAdmission implements PeerAdmission {
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
 
     try {
-      const list = await (report
+      const request = report
         ? blacklist.offended(report, copy.version)
-        : blacklist.listedSince(copy.version))
+        : blacklist.listedSince(copy.version)
+      const list = await request
+
       copy.update(list, Date.now())
       this.#messages = 0
       this.#pausedUntilMs = 0
@@ -115,24 +118,24 @@ class BlacklistAdmission implements PeerAdmission {
   }
 
   #enforce(): void {
-    if (this.#enforced === this.#copy.version) {
+    if (this.#enforcedVersion === this.#copy.version) {
       return
     }
 
-    this.#enforced = this.#copy.version
+    this.#enforcedVersion = this.#copy.version
 
     for (const id of this.#copy.ids()) {
       const peer = parsePeerId(id)
-      const refusal = this.#refusalOf(peer)
+      const refusal = this.#findRefusal(peer)
       if (refusal !== undefined) {
         this.#object.close(peer, refusal)
       }
     }
   }
 
-  #refusalOf(peer: Uint8Array): Refusal | undefined {
-    const ban = this.#copy.banOf(peer, Date.now())
-    return ban && { code: 'blacklisted', retryAfterMs: retryAfterMsOf(ban.untilMs, Date.now()) }
+  #findRefusal(peer: Uint8Array): Refusal | undefined {
+    const ban = this.#copy.findBan(peer, Date.now())
+    return ban && { code: 'blacklisted', retryAfterMs: banRetryAfterMs(ban.untilMs, Date.now()) }
   }
 }
 

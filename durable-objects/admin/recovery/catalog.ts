@@ -77,15 +77,17 @@ export class CatalogEntry implements StorageListener {
 
   #register(): void {
     this.#state = 'registering'
+
     const deletions = this.#deletions
-    this.#notify(false, (isNoted) => {
+    this.#notify({ isDeleted: false }, (succeeded) => {
+      // The data was erased while we waited, so this registration is out of date.
       if (deletions !== this.#deletions) {
         return
       }
 
-      this.#state = isNoted ? 'listed' : 'unlisted'
+      this.#state = succeeded ? 'listed' : 'unlisted'
 
-      if (isNoted) {
+      if (succeeded) {
         this.#ctx.storage.kv.put(LISTED_KEY, true)
       }
     })
@@ -95,14 +97,14 @@ export class CatalogEntry implements StorageListener {
     this.#deletions++
 
     if (this.#state !== 'unlisted') {
-      this.#notify(true, () => {})
+      this.#notify({ isDeleted: true }, () => {})
     }
 
     this.#state = 'unlisted'
   }
 
   /** Calls are queued so that the catalog receives them in order. */
-  #notify(isDeleted: boolean, done: (isNoted: boolean) => void): void {
+  #notify({ isDeleted }: { isDeleted: boolean }, done: (succeeded: boolean) => void): void {
     const call = this.#calls.run(async () => {
       try {
         await this.#note(isDeleted)
@@ -144,8 +146,10 @@ export class BackupCatalog implements CatalogService {
     const { name, binding, deletedAtMs } = objects
 
     // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
-    const [first, end] =
-      network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
+    const first = network === undefined ? '' : `${network}/`
+    const end = network === undefined ? LAST_CHARACTER : `${network}0`
+
+    // The first page of a listing also removes objects that can no longer be restored.
     const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
 
     if (after === undefined) {

@@ -5,7 +5,7 @@ import {
   BACKED_UP,
   type PageWrite,
   type RecoveryRequest,
-  storeOf,
+  storeName,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
@@ -27,11 +27,11 @@ export const recovery: ObjectFeature = {
     }
 
     if (!bindings.has(objectClass)) {
-      bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
+      bindings.set(objectClass, findBinding(ctx.id, name, env as object))
     }
 
     const binding = bindings.get(objectClass)
-    if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) {
+    if (binding === undefined || !BACKED_UP.includes(storeName({ binding, name }))) {
       return undefined
     }
 
@@ -42,12 +42,17 @@ export const recovery: ObjectFeature = {
 /**
  * Finds an object's binding from its id. The class name cannot be used, because deploys minify it.
  */
-function bindingOf(id: DurableObjectId, name: string, env: object): string | undefined {
+function findBinding(id: DurableObjectId, name: string, env: object): string | undefined {
   const isNamespace = (value: unknown): value is DurableObjectNamespace =>
     Object.prototype.toString.call(value) === '[object DurableObjectNamespace]'
-  return Object.entries(env).find(
-    ([, value]) => isNamespace(value) && value.idFromName(name).equals(id),
-  )?.[0]
+
+  for (const [binding, value] of Object.entries(env)) {
+    if (isNamespace(value) && value.idFromName(name).equals(id)) {
+      return binding
+    }
+  }
+
+  return undefined
 }
 
 class Recovery implements ObjectPart {

@@ -18,11 +18,11 @@ type Cursor = readonly [table: string, key: readonly unknown[]]
 
 export const quoted = (name: string) => `"${name.replaceAll('"', '""')}"`
 
-const schemaOf = ({ sql }: DurableObjectStorage) =>
+const readSchema = ({ sql }: DurableObjectStorage) =>
   sql.exec<{ type: string; name: string; sql: string }>(SCHEMA).toArray()
 
-export const tablesOf = (storage: DurableObjectStorage) =>
-  schemaOf(storage).flatMap(({ type, name }) => (type === 'table' ? [name] : []))
+export const listTables = (storage: DurableObjectStorage) =>
+  readSchema(storage).flatMap(({ type, name }) => (type === 'table' ? [name] : []))
 
 export function hasData(storage: DurableObjectStorage): boolean {
   return !itemsAfter(storage, undefined).next().done
@@ -38,30 +38,35 @@ export function readPage(
   alarmAtMs: number | null,
   version: string,
 ): string {
-  const [rows, entries]: [string[], string[]] = [[], []]
+  const after = cursor === undefined ? undefined : (fromJson(JSON.parse(cursor)) as Cursor)
+  const rows: string[] = []
+  const entries: string[] = []
   let next: string | null = null
   let length = 0
-  const after = cursor === undefined ? undefined : (fromJson(JSON.parse(cursor)) as Cursor)
-  for (const { at, values } of itemsAfter(storage, after)) {
+
+  for (const { table, key, values } of itemsAfter(storage, after)) {
     const text = JSON.stringify(toJson(values))
-    ;(at[0] === ENTRIES ? entries : rows).push(text)
+    const list = table === ENTRIES ? entries : rows
+    list.push(text)
     length += text.length
 
-    if (length < PAGE_LENGTH) {
-      continue
+    if (length >= PAGE_LENGTH) {
+      next = JSON.stringify(toJson([table, key] satisfies Cursor))
+      break
     }
-
-    next = JSON.stringify(toJson(at))
-    break
   }
 
-  const schema = JSON.stringify(schemaOf(storage).map(({ sql }) => sql))
+  const schema = JSON.stringify(readSchema(storage).map(({ sql }) => sql))
   const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
-  return `{"content":{${head}"rows":[${rows}],"entries":[${entries}]},"next":${JSON.stringify(next)},"version":"${version}"}`
+  const content = `{${head}"rows":[${rows}],"entries":[${entries}]}`
+
+  return `{"content":${content},"next":${JSON.stringify(next)},"version":"${version}"}`
 }
 
+/** A row of a table, or an entry of the key-value storage. */
 interface Item {
-  readonly at: Cursor
+  readonly table: string
+  readonly key: readonly unknown[]
   readonly values: readonly unknown[]
 }
 
@@ -69,12 +74,17 @@ interface Item {
  * Reads in small batches, because SQLite cannot drop a table while a query still has unread rows.
  */
 function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
-  const tables = [...tablesOf(storage), ENTRIES]
-  for (const table of tables.slice(after === undefined ? 0 : tables.indexOf(after[0]))) {
+  const tables = [...listTables(storage), ENTRIES]
+  const [lastTable, lastKey] = after ?? []
+  const firstIndex = lastTable === undefined ? 0 : tables.indexOf(lastTable)
+
+  for (const table of tables.slice(firstIndex)) {
     const read = table === ENTRIES ? entryReader(storage) : rowReader(storage, table)
-    let batch = read(table === after?.[0] ? after[1] : undefined)
-    for (; batch.length > 0; batch = read(batch.at(-1)?.at[1])) {
+
+    let batch = read(table === lastTable ? lastKey : undefined)
+    while (batch.length > 0) {
       yield* batch
+      batch = read(batch.at(-1)?.key)
     }
   }
 }
@@ -82,13 +92,14 @@ function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): 
 type BatchReader = (afterKey: readonly unknown[] | undefined) => Item[]
 
 function entryReader({ kv }: DurableObjectStorage): BatchReader {
-  return (key) =>
-    [...kv.list({ limit: PAGE_BATCH_ROWS, ...(key && { startAfter: String(key[0]) }) })]
+  return (afterKey) => {
+    const start = afterKey === undefined ? {} : { startAfter: String(afterKey[0]) }
+    const entries = [...kv.list({ limit: PAGE_BATCH_ROWS, ...start })]
+
+    return entries
       .filter(([name]) => !name.startsWith(OWN_PREFIX))
-      .map((values) => ({
-        at: [ENTRIES, [values[0]]],
-        values,
-      }))
+      .map(([name, value]) => ({ table: ENTRIES, key: [name], values: [name, value] }))
+  }
 }
 
 function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
@@ -102,7 +113,8 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
     const where = key === undefined ? '' : `WHERE (${keys}) > (${keys.map(() => '?')})`
     const query = `SELECT ${keys}, * FROM ${quoted(table)} ${where} ORDER BY ${keys} LIMIT ${PAGE_BATCH_ROWS}`
     return [...sql.exec(query, ...(key ?? [])).raw()].map((row) => ({
-      at: [table, row.slice(0, keys.length)],
+      table,
+      key: row.slice(0, keys.length),
       values: [table, ...row.slice(keys.length)],
     }))
   }

@@ -18,8 +18,8 @@ const VIEWS = {
   BigUint64Array,
 }
 
-const base64 = (bytes: Uint8Array) => (bytes as Uint8Array & NativeBase64).toBase64()
-const bufferOf = (text: unknown) =>
+const encodeBase64 = (bytes: Uint8Array) => (bytes as Uint8Array & NativeBase64).toBase64()
+const decodeBase64 = (text: unknown) =>
   (Uint8Array as typeof Uint8Array & { fromBase64(text: unknown): Uint8Array<ArrayBuffer> })
     .fromBase64(text)
     .slice().buffer
@@ -53,7 +53,7 @@ export function toJson(value: unknown): unknown {
   }
 
   if (value instanceof ArrayBuffer) {
-    return { ArrayBuffer: base64(new Uint8Array(value)) }
+    return { ArrayBuffer: encodeBase64(new Uint8Array(value)) }
   }
 
   if (value instanceof Map) {
@@ -70,7 +70,9 @@ export function toJson(value: unknown): unknown {
 
   for (const [name, view] of Object.entries(VIEWS)) {
     if (value instanceof view) {
-      return { [name]: base64(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)) }
+      return {
+        [name]: encodeBase64(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)),
+      }
     }
   }
 
@@ -92,7 +94,7 @@ export function fromJson(json: unknown): unknown {
 
   const [type = '', value] = Object.entries(json)[0] ?? []
   if (Object.hasOwn(VIEWS, type)) {
-    return new VIEWS[type as 'Uint8Array'](bufferOf(value))
+    return new VIEWS[type as 'Uint8Array'](decodeBase64(value))
   }
 
   switch (type) {
@@ -103,7 +105,7 @@ export function fromJson(json: unknown): unknown {
     case 'number':
       return Number(value)
     case 'ArrayBuffer':
-      return bufferOf(value)
+      return decodeBase64(value)
     case 'Map':
       return new Map(fromJson(value) as [unknown, unknown][])
     case 'Set':

@@ -9,7 +9,7 @@ import {
   STAGED_ROW_BYTES,
 } from '../../../protocol/admin/recovery/pages.ts'
 import { RESTORE_KEY } from '../../core/storage-events.ts'
-import { hasData, OWN_PREFIX, quoted, tablesOf } from './reader.ts'
+import { hasData, listTables, OWN_PREFIX, quoted } from './reader.ts'
 import { fromJson } from './values.ts'
 
 const STAGE = `${OWN_PREFIX}pages`
@@ -26,10 +26,10 @@ export interface Written {
  */
 export function writePage(storage: DurableObjectStorage, write: PageWrite): Written {
   const { sql } = storage
-  const { restore, number, bytes } = write
+
   return storage.transactionSync((): Written => {
     const isSkipped = !write.mayReplace && hasData(storage)
-    if (number === 0 || isSkipped) {
+    if (write.number === 0 || isSkipped) {
       sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
     }
 
@@ -37,47 +37,50 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
       return { outcome: 'skipped' }
     }
 
-    if (number > 0) {
+    if (write.number > 0) {
       prepareStage(sql, write)
     }
 
-    if (!write.isLast) {
-      sql.exec(STAGE_TABLE)
-
-      for (let at = 0; at < bytes.length; at += STAGED_ROW_BYTES) {
-        sql.exec(
-          `INSERT INTO ${STAGE} VALUES (?, ?, ?)`,
-          restore,
-          number,
-          bytes.slice(at, at + STAGED_ROW_BYTES).buffer,
-        )
-      }
-
-      return { outcome: 'staged' }
+    if (write.isLast) {
+      return applyPages(storage, write)
     }
 
-    clear(storage)
-
-    let alarmAtMs: number | null | undefined
-    for (let page = 0; page <= number; page++) {
-      const content: PageContent = JSON.parse(
-        page < number ? stagedText(sql, page) : new TextDecoder().decode(bytes),
-      )
-      if (page === 0 && content.schema === undefined) {
-        throw new RangeError('the first page has no schema')
-      }
-
-      alarmAtMs ??= content.alarmAtMs
-      insert(storage, content)
-    }
-
-    sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
-    storage.kv.put(RESTORE_KEY, restore)
-    return {
-      outcome: 'restored',
-      alarmAtMs: typeof alarmAtMs === 'number' && alarmAtMs > 0 ? alarmAtMs : null,
-    }
+    stagePage(sql, write)
+    return { outcome: 'staged' }
   })
+}
+
+function stagePage(sql: SqlStorage, { restore, number, bytes }: PageWrite): void {
+  sql.exec(STAGE_TABLE)
+
+  for (let offset = 0; offset < bytes.length; offset += STAGED_ROW_BYTES) {
+    const part = bytes.slice(offset, offset + STAGED_ROW_BYTES)
+    sql.exec(`INSERT INTO ${STAGE} VALUES (?, ?, ?)`, restore, number, part.buffer)
+  }
+}
+
+/** Replaces the object's data with the staged pages, followed by the last page. */
+function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
+  const { sql } = storage
+  clear(storage)
+
+  let alarmAtMs: number | null | undefined
+  for (let page = 0; page <= last.number; page++) {
+    const text = page < last.number ? stagedText(sql, page) : new TextDecoder().decode(last.bytes)
+    const content: PageContent = JSON.parse(text)
+    if (page === 0 && content.schema === undefined) {
+      throw new RangeError('the first page has no schema')
+    }
+
+    alarmAtMs ??= content.alarmAtMs
+    insert(storage, content)
+  }
+
+  sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+  storage.kv.put(RESTORE_KEY, last.restore)
+
+  const hasAlarm = typeof alarmAtMs === 'number' && alarmAtMs > 0
+  return { outcome: 'restored', alarmAtMs: hasAlarm ? alarmAtMs : null }
 }
 
 /**
@@ -111,7 +114,7 @@ function stagedText(sql: SqlStorage, page: number): string {
 }
 
 function clear(storage: DurableObjectStorage): void {
-  for (const table of tablesOf(storage)) {
+  for (const table of listTables(storage)) {
     storage.sql.exec(`DROP TABLE ${quoted(table)}`)
   }
 
@@ -131,10 +134,8 @@ function insert(
   }
 
   for (const [table, ...values] of rows) {
-    sql.exec(
-      `INSERT INTO ${quoted(table)} VALUES (${values.map(() => '?')})`,
-      ...values.map(fromJson),
-    )
+    const placeholders = values.map(() => '?').join()
+    sql.exec(`INSERT INTO ${quoted(table)} VALUES (${placeholders})`, ...values.map(fromJson))
   }
 
   for (const [key, value] of entries) {

@@ -80,7 +80,7 @@ class PartySockets extends CompatSockets<never> {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
     connection.send = (frame) => {
-      if (this.maySend(connection, lengthOf(frame))) {
+      if (this.maySend(connection, frameLength(frame))) {
         WebSocket.prototype.send.call(connection, frame)
       }
     }
@@ -122,30 +122,30 @@ class PartySockets extends CompatSockets<never> {
 }
 
 const guards = new WeakMap<Party, PartySockets>()
-const lengthOf = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
+const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
 
 function guardParty(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
-  const guardOf = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
+  const getGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
 
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)
     Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
-      guardOf(this)
+      getGuard(this)
       return original.apply(this, args)
     })
   }
 
   prototype.hasSocketsOf = function (userId: string) {
-    return guardOf(this).hasSocketsOf(userId)
+    return getGuard(this).hasSocketsOf(userId)
   }
   prototype.recheckSockets = function (user: RevokedUser) {
-    return guardOf(this).recheckSockets(user)
+    return getGuard(this).recheckSockets(user)
   }
 
   const { fetch } = prototype
   prototype.fetch = async function (request) {
-    const guard = guardOf(this)
+    const guard = getGuard(this)
     const isRefused = request.headers.has('Upgrade') && !guard.admits(socketCallerOf(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
   }
@@ -176,8 +176,11 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
     }
   }
 
-  party.onMessage = (connection, frame) =>
-    guard.charge(connection, lengthOf(frame)) ? onMessage.call(party, connection, frame) : undefined
+  party.onMessage = (connection, frame) => {
+    const isWithinLimits = guard.charge(connection, frameLength(frame))
+    return isWithinLimits ? onMessage.call(party, connection, frame) : undefined
+  }
+
   party.onClose = async (connection, code, reason, wasClean) => {
     try {
       await onClose.call(party, connection, code, reason, wasClean)
@@ -200,14 +203,16 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
 export const parties: ObjectFeature = {
   name: 'parties',
   configure(classes) {
-    for (const [binding, each] of Object.entries(classes as Readonly<Record<string, PartyClass>>)) {
-      if (typeof each?.prototype?.getConnections !== 'function') {
+    for (const [binding, partyClass] of Object.entries(
+      classes as Readonly<Record<string, PartyClass>>,
+    )) {
+      if (typeof partyClass?.prototype?.getConnections !== 'function') {
         throw new TypeError(
           `edge: parties.${binding} must be a class that extends Server of partyserver`,
         )
       }
 
-      guardParty(binding, each)
+      guardParty(binding, partyClass)
     }
   },
 }

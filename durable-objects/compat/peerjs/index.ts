@@ -7,6 +7,7 @@
 // heartbeat then reaches the shard, which checks for expired offers.
 
 import {
+  createExpirySignal,
   isRandomPeerjsId,
   PEERJS_HEARTBEAT,
   PEERJS_HELD_MS,
@@ -14,13 +15,11 @@ import {
   PEERJS_ID_TAKEN,
   PEERJS_OPEN,
   PEERJS_OWNER_HEADER,
-  PEERJS_RESERVED_MS,
   PEERJS_WAIT_MS,
   PEERJS_WAITING_LENGTH_MAX,
   PEERJS_WAITING_MAX,
   type PeerjsSignal,
-  peerjsExpiryOf,
-  peerjsShardOf,
+  peerjsShardIndex,
   peerjsSignalFrom,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
@@ -36,64 +35,7 @@ import {
   type SocketSettings,
   type Upgrade,
 } from '../../core/sockets.ts'
-
-interface Reservation {
-  readonly owner: string
-  /** When the reservation expires. This field is absent while the owner is connected. */
-  readonly untilMs?: number
-}
-
-/**
- * Reserves the id of a disconnected client, so that an attacker cannot take it after a crash or a
- * forced close.
- */
-class Reservations {
-  readonly #stored: SyncKvStorage
-  readonly #isConnected: (id: string) => boolean
-  #sweepAtMs = 0
-
-  constructor(stored: SyncKvStorage, isConnected: (id: string) => boolean) {
-    this.#stored = stored
-    this.#isConnected = isConnected
-  }
-
-  ownerOf(id: string): string | undefined {
-    if (Date.now() >= this.#sweepAtMs) {
-      this.#sweep()
-    }
-
-    const { owner, untilMs = Infinity } = this.#stored.get<Reservation>(id) ?? {}
-    return Date.now() < untilMs ? owner : undefined
-  }
-
-  /** Reserves the id of a connected client, in case the object crashes. */
-  reserve(id: string, owner: string): void {
-    this.#stored.put(id, { owner })
-  }
-
-  reserveBriefly(id: string, owner: string): void {
-    this.#stored.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
-  }
-
-  release(id: string): void {
-    this.#stored.delete(id)
-  }
-
-  /**
-   * Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a
-   * crash.
-   */
-  #sweep(): void {
-    this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
-    for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
-      if (untilMs === undefined && !this.#isConnected(id)) {
-        this.reserveBriefly(id, owner)
-      } else if (untilMs !== undefined && untilMs <= Date.now()) {
-        this.release(id)
-      }
-    }
-  }
-}
+import { Reservations } from './reservations.ts'
 
 type Delivery = 'sent' | 'waiting' | 'dropped'
 
@@ -131,8 +73,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
     SIGNALING_LIMITS,
     (_, claim, closure) => this.#leave(claim, closure),
   )
-  readonly #socketOf = new Map<string, WebSocket>()
-  readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketOf.has(id))
+  readonly #socketById = new Map<string, WebSocket>()
+  readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
   /** Queued signals for this shard's offline peers, oldest first, each with its expiry time. */
   readonly #waiting = new Map<PeerjsSignal, number>()
@@ -148,28 +90,28 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.#answerHeartbeats()
 
     for (const socket of this.sockets.all.keys()) {
-      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+      this.#socketById.set(this.sockets.savedOf(socket)?.id ?? '', socket)
     }
   }
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const isPaid = await new Budget(this.env, Date.now).tryToPay(
-      upgrade.caller.payer,
-      RESERVATION_COST,
-    )
+    const budget = new Budget(this.env, Date.now)
+    const isPaid = await budget.tryToPay(upgrade.caller.payer, RESERVATION_COST)
+
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
-    if ((this.#ownerOf(id) ?? owner) !== owner) {
+    const currentOwner = this.#findOwner(id)
+    if (currentOwner !== undefined && currentOwner !== owner) {
       return idTaken()
     }
 
     return this.sockets.accept(upgrade, (socket) => {
-      const previous = this.#socketOf.get(id)
+      const previous = this.#socketById.get(id)
       if (previous !== undefined) {
         this.sockets.close(previous, 'superseded')
       }
 
-      this.#socketOf.set(id, socket)
+      this.#socketById.set(id, socket)
       this.sockets.saveValue(socket, { id, owner, isPaid })
 
       if (isPaid && isRandomPeerjsId(id)) {
@@ -186,10 +128,14 @@ export class PeerjsShard extends SocketObject<Bindings> {
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
     this.#expireOffers()
-    const fields = this.sockets.readJson(socket, data)
-    const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
 
-    return signal && this.#forward(signal)
+    const fields = this.sockets.readJson(socket, data)
+    if (fields === undefined) {
+      return undefined
+    }
+
+    const signal = peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
+    return signal === undefined ? undefined : this.#forward(signal)
   }
 
   /**
@@ -197,7 +143,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * connected.
    */
   deliver(signal: PeerjsSignal): Delivery {
-    const socket = this.#socketOf.get(signal.dst)
+    const socket = this.#socketById.get(signal.dst)
     if (socket !== undefined && this.sockets.send(socket, signal.text)) {
       return 'sent'
     }
@@ -206,12 +152,12 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return 'dropped'
     }
 
+    // Expired signals must not count towards the limits.
     this.#takeWaiting(() => false)
 
-    if (
-      this.#waiting.size >= PEERJS_WAITING_MAX ||
-      this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
-    ) {
+    const isFull =
+      this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
+    if (isFull) {
       return 'dropped'
     }
 
@@ -225,9 +171,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * happens if the recipient has connected in the meantime.
    */
   withdraw(src: string, dst: string): boolean {
-    const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
-    const wasWaiting = [...this.#waiting.keys()].some(isOfPair)
-    this.#takeWaiting(isOfPair)
+    const isBetweenThem = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
+    const wasWaiting = [...this.#waiting.keys()].some(isBetweenThem)
+    this.#takeWaiting(isBetweenThem)
 
     return wasWaiting
   }
@@ -236,8 +182,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
     return { waiting: this.#waiting.size }
   }
 
-  #ownerOf(id: string): string | undefined {
-    const socket = this.#socketOf.get(id)
+  #findOwner(id: string): string | undefined {
+    const socket = this.#socketById.get(id)
     if (socket !== undefined && this.sockets.isAlive(socket)) {
       return this.sockets.savedOf(socket)?.owner
     }
@@ -252,14 +198,15 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * provoke such a close.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
-    this.#socketOf.delete(id)
+    this.#socketById.delete(id)
 
     if (refusal === 'superseded') {
       return
     }
 
     const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
-    if (isPaid && (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)))) {
+    const lostRandomId = code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)
+    if (isPaid && (isForced || lostRandomId)) {
       this.#reservations.reserveBriefly(id, owner)
     } else {
       this.#reservations.release(id)
@@ -285,7 +232,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return
     }
 
-    const expiry = peerjsExpiryOf(signal)
+    const expiry = createExpirySignal(signal)
     if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) {
       this.deliver(expiry)
       return
@@ -310,7 +257,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
         true,
       )
 
-      void withdrawn.then((wasWaiting) => wasWaiting && this.deliver(expiry))
+      void withdrawn.then((wasWaiting) => {
+        if (wasWaiting) {
+          this.deliver(expiry)
+        }
+      })
     }
   }
 
@@ -330,7 +281,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     ifFailed: Result,
   ): Promise<Result> {
     try {
-      return await this.#shards.call(peerjsShardOf(id), call)
+      return await this.#shards.call(peerjsShardIndex(id), call)
     } catch {
       return ifFailed
     }

@@ -27,7 +27,14 @@ import {
  */
 const TRACKER_REBUILD_MS = 60_000
 
-type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]
+/** A socket's membership in one swarm. */
+interface SwarmEntry {
+  readonly hash: string
+  readonly socket: SocketId
+  readonly membership: Membership
+}
+
+type Members = readonly SwarmEntry[]
 
 interface Shard {
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
@@ -41,7 +48,7 @@ interface Bindings extends SocketSettings {
   readonly TRACKER_SHARDS?: string | number
 }
 
-interface Saved {
+interface SocketState {
   /** This shard's index, a space, and a random suffix. */
   readonly id: SocketId
   readonly joined: Memberships
@@ -49,23 +56,23 @@ interface Saved {
 
 export class Tracker extends SocketObject<Bindings> {
   protected readonly className = 'Tracker'
-  protected readonly sockets = new CompatSockets<Saved>(
+  protected readonly sockets = new CompatSockets<SocketState>(
     this.ctx,
     this.env,
     'TRACKERS',
     TRACKER_LIMITS,
     (_, { id, joined }) => {
-      this.#socketOf.delete(id)
+      this.#socketById.delete(id)
       for (const hash of joined.keys()) {
         void this.#request(id, { kind: 'leave', hash })
       }
     },
   )
-  readonly #socketOf = new Map<SocketId, WebSocket>()
+  readonly #socketById = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
   readonly #send = (to: SocketId, frame: string) => {
-    if (this.#socketOf.has(to)) {
+    if (this.#socketById.has(to)) {
       this.deliver(to, frame)
     } else {
       this.#shards
@@ -81,7 +88,7 @@ export class Tracker extends SocketObject<Bindings> {
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+      this.#socketById.set(this.sockets.savedOf(socket)?.id ?? '', socket)
     }
   }
 
@@ -89,7 +96,7 @@ export class Tracker extends SocketObject<Bindings> {
     return this.sockets.accept(upgrade, (socket) => {
       const id = `${this.#shards.index} ${crypto.randomUUID().slice(-12)}`
       this.sockets.saveValue(socket, { id, joined: new Map() })
-      this.#socketOf.set(id, socket)
+      this.#socketById.set(id, socket)
     })
   }
 
@@ -143,16 +150,16 @@ export class Tracker extends SocketObject<Bindings> {
 
   /** Returns the memberships that this object's sockets have in the given shard's swarms. */
   membersFor(shard: number): Members {
-    return [...this.#socketOf].flatMap(([id, socket]) => {
+    return [...this.#socketById].flatMap(([id, socket]) => {
       const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
       return [...(joined ?? [])]
         .filter(([hash]) => shardOf(hash, this.#shardCount) === shard)
-        .map(([hash, membership]) => [hash, id, membership] as const)
+        .map(([hash, membership]) => ({ hash, socket: id, membership }))
     })
   }
 
   deliver(to: SocketId, frame: string): undefined {
-    const socket = this.#socketOf.get(to)
+    const socket = this.#socketById.get(to)
     if (socket !== undefined) {
       this.sockets.send(socket, frame)
     }
@@ -170,7 +177,7 @@ export class Tracker extends SocketObject<Bindings> {
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
     const groups = [...Map.groupBy(hashes, (hash) => shardOf(hash, this.#shardCount))]
     const found = await Promise.all(
-      groups.map(([at, own]) => this.#shards.call(at, (shard) => shard.counts(own))),
+      groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )
     const files = found.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
     this.sockets.send(
@@ -188,18 +195,17 @@ export class Tracker extends SocketObject<Bindings> {
 
     // The calls are deferred until this method has returned, because closing a silent socket
     // triggers another request.
-    const calls = Array.from({ length: this.#shardCount }, async (_, at) => {
+    const calls = Array.from({ length: this.#shardCount }, async (_, index) => {
       await undefined
-      return this.#shards.call(at, (shard) => shard.membersFor(this.#shards.index))
+      return this.#shards.call(index, (shard) => shard.membersFor(this.#shards.index))
     })
     this.#rebuilding = Promise.allSettled(calls).then((results) => {
       this.#swarms = new Swarms(this.#send)
 
       for (const result of results) {
-        if (result.status === 'fulfilled') {
-          for (const member of result.value) {
-            this.#swarms.join(...member)
-          }
+        const members = result.status === 'fulfilled' ? result.value : []
+        for (const { hash, socket, membership } of members) {
+          this.#swarms.join(hash, socket, membership)
         }
       }
 

@@ -33,7 +33,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
 
     for (const socket of this.sockets.all.keys()) {
-      this.#index(socket, this.sockets.savedOf(socket) ?? [])
+      this.#addSubscriber(socket, this.sockets.savedOf(socket) ?? [])
     }
   }
 
@@ -49,14 +49,19 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
     if (frame === undefined) {
       this.sockets.close(socket, 'malformed')
-    } else if (frame.type === 'ping') {
-      this.sockets.send(socket, Y_WEBRTC_PONG)
-    } else if (frame.type === 'publish') {
-      this.#publish(socket, frame.topic, frame.dataJson)
-    } else if (frame.type === 'subscribe') {
-      this.#subscribe(socket, frame.topics)
-    } else {
-      this.#unsubscribe(socket, frame.topics)
+      return
+    }
+
+    switch (frame.type) {
+      case 'ping':
+        this.sockets.send(socket, Y_WEBRTC_PONG)
+        return
+      case 'publish':
+        return this.#publish(socket, frame.topic, frame.dataJson)
+      case 'subscribe':
+        return this.#subscribe(socket, frame.topics)
+      case 'unsubscribe':
+        return this.#unsubscribe(socket, frame.topics)
     }
   }
 
@@ -66,10 +71,11 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
 
   #publish(from: WebSocket, topic: string, dataJson: string): void {
     const subscribers = this.#subscribers.get(topic)
-    if (
-      subscribers === undefined ||
-      !this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)
-    ) {
+    if (subscribers === undefined) {
+      return
+    }
+
+    if (!this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)) {
       return
     }
 
@@ -89,7 +95,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     const all = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
     if (areTopicsWithinLimits(all)) {
       this.sockets.saveValue(socket, all)
-      this.#index(socket, all)
+      this.#addSubscriber(socket, all)
     } else {
       this.sockets.close(socket, 'too-large')
     }
@@ -105,18 +111,15 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       }
     }
 
-    const left = this.sockets
-      .savedOf(socket)
-      ?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
-    this.sockets.saveValue(socket, left ?? [])
+    const saved = this.sockets.savedOf(socket) ?? []
+    const remaining = saved.filter((topic) => this.#subscribers.get(topic)?.has(socket))
+    this.sockets.saveValue(socket, remaining)
   }
 
-  #index(socket: WebSocket, topics: readonly string[]): void {
+  #addSubscriber(socket: WebSocket, topics: readonly string[]): void {
     for (const topic of topics) {
-      this.#subscribers.set(
-        topic,
-        (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket),
-      )
+      const subscribers = this.#subscribers.get(topic) ?? new Set<WebSocket>()
+      this.#subscribers.set(topic, subscribers.add(socket))
     }
   }
 }

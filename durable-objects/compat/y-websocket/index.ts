@@ -13,10 +13,9 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../../protocol/compat/y-websocket/frames.ts'
-import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
-import { DAY_MS, KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
-import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
@@ -28,68 +27,8 @@ import {
   type Upgrade,
 } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
+import { Expiry } from './expiry.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
-
-/**
- * The storage key for the time of the document's last use, which is updated once a day. A document
- * without this key never expires.
- */
-const USED_AT = 'used-at'
-
-/**
- * Decides when an idle document on an open edge is deleted, so that documents created by anonymous
- * users do not accumulate.
- */
-class Expiry {
-  readonly #storage: DurableObjectStorage
-
-  constructor(storage: DurableObjectStorage) {
-    this.#storage = storage
-  }
-
-  /**
-   * Returns the number of days for which the storage budget should count data that is written now.
-   */
-  retentionDays(expires: boolean): number {
-    return expires ? IDLE_DAYS : RETENTION_DAYS_MAX
-  }
-
-  start(): void {
-    if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) {
-      this.#recordUse()
-    }
-  }
-
-  cancel(): void {
-    this.#storage.kv.delete(USED_AT)
-  }
-
-  /** Call this when the alarm fires. */
-  hasExpired(hasClients: boolean): boolean {
-    const usedAtMs = this.#storage.kv.get<number>(USED_AT)
-    if (usedAtMs === undefined) {
-      return false
-    }
-
-    // The last client may have left up to a day after the recorded use.
-    const dueAtMs = usedAtMs + (IDLE_DAYS + 1) * DAY_MS
-    if (hasClients) {
-      this.#recordUse()
-    } else if (dueAtMs > Date.now()) {
-      void this.#storage.setAlarm(dueAtMs)
-    } else {
-      return true
-    }
-
-    return false
-  }
-
-  /** Records a use, and sets an alarm for tomorrow to check whether a client is still connected. */
-  #recordUse(): void {
-    this.#storage.kv.put(USED_AT, Date.now())
-    void this.#storage.setAlarm(Date.now() + DAY_MS)
-  }
-}
 
 /**
  * Minimum interval between two writes to the document. The first update after a pause is written
@@ -112,7 +51,7 @@ const CLOSE_QUOTA = 4429
  * One socket's buffered updates, which go into the next write. They are stored even if the socket
  * closes first.
  */
-interface Waiting {
+interface BufferedUpdates {
   readonly payer: Payer
   readonly expires: boolean
   readonly updates: Uint8Array[]
@@ -131,7 +70,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   #document = new StoredYDoc(this.ctx.storage)
   readonly #expiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(this.env, Date.now)
-  readonly #waiting = new Map<WebSocket, Waiting>()
+  readonly #waiting = new Map<WebSocket, BufferedUpdates>()
   #waitingBytes = 0
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
   #pause: ReturnType<typeof setTimeout> | null = null
@@ -192,14 +131,19 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const frame = parseYjsFrame(bytes)
     if (frame === undefined) {
       this.sockets.close(socket, 'malformed')
-    } else if (frame.kind === 'awareness') {
-      this.#receiveAwareness(socket, frame.entries)
-    } else if (frame.kind === 'query') {
-      this.#sendAwareness(socket)
-    } else if (frame.kind === 'state-vector') {
-      this.#sendDifference(socket, frame.bytes)
-    } else if (frame.kind !== 'unknown') {
-      this.#receiveUpdate(socket, frame.bytes, frame.kind)
+      return
+    }
+
+    switch (frame.kind) {
+      case 'awareness':
+        return this.#receiveAwareness(socket, frame.entries)
+      case 'query':
+        return this.#sendAwareness(socket)
+      case 'state-vector':
+        return this.#sendDifference(socket, frame.bytes)
+      case 'difference':
+      case 'update':
+        return this.#receiveUpdate(socket, frame.bytes, frame.kind)
     }
   }
 
@@ -265,12 +209,14 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   async #write(
     socket: WebSocket,
-    { payer, expires, updates, hasLiveUpdate }: Waiting,
+    { payer, expires, updates, hasLiveUpdate }: BufferedUpdates,
   ): Promise<void> {
-    const opening = this.#document.isEmpty ? NEW_DOCUMENT_COST : NOTHING
+    const isNew = this.#document.isEmpty
+    const creationCost = isNew ? NEW_DOCUMENT_COST : NOTHING
     const retentionDays = this.#expiry.retentionDays(expires)
     const pay = (amount: Amount) =>
-      this.#budget.pay(payer, { ...plus(amount, opening), retentionDays })
+      this.#budget.pay(payer, { ...plus(amount, creationCost), retentionDays })
+
     const applied = await this.#document.apply(updates, pay)
     if (applied === 'malformed') {
       return this.sockets.close(socket, applied)
@@ -281,7 +227,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
 
     if (applied.change !== undefined) {
-      if (expires && opening !== NOTHING) {
+      if (expires && isNew) {
         this.#expiry.start()
       }
 

@@ -28,20 +28,21 @@ const TAG = { object: 118, array: 117, bytes: 116 } as const
  * update is a whole document, because the deletions in a snapshot do not split any existing
  * structs.
  */
-export function weightOf(update: Uint8Array, isSnapshot = false): number | undefined {
-  const made: Weigher[] = []
+export function estimateWeight(update: Uint8Array, isSnapshot = false): number | undefined {
+  // Yjs constructs the decoder itself, so we pass it a subclass that hands us the instance.
+  const instances: Weigher[] = []
   try {
     parseUpdateMetaV2(
       update,
       class extends Weigher {
         constructor(decoder: Weigher['restDecoder']) {
           super(decoder)
-          made.push(this)
+          instances.push(this)
         }
       },
     )
 
-    const [weigher] = made as [Weigher]
+    const [weigher] = instances as [Weigher]
     const rangeWeight = isSnapshot ? WEIGHT.scalar : 2 * WEIGHT.struct
     return update.length * WEIGHT.byte + weigher.weight + weigher.countDeletedRanges() * rangeWeight
   } catch {
@@ -119,7 +120,7 @@ class Weigher extends UpdateDecoderV1 {
       super.readAny()
     } else {
       restDecoder.pos++
-      for (let left = this.readLen(); left > 0; left--) {
+      for (let remaining = this.readLen(); remaining > 0; remaining--) {
         // V8 creates a separate hidden class for an object with an unusual key.
         if (tag === TAG.object) {
           this.weight += WEIGHT.scalar * 2 + this.readKey().length
@@ -137,9 +138,10 @@ class Weigher extends UpdateDecoderV1 {
     let ranges = 0
     for (let clients = this.readLen(); clients > 0; clients--) {
       this.readLen()
-      for (let left = this.readLen(); left > 0; left--, ranges++) {
+      for (let remaining = this.readLen(); remaining > 0; remaining--) {
         this.readDsClock()
         this.readDsLen()
+        ranges++
       }
     }
 

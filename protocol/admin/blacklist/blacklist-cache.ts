@@ -52,9 +52,15 @@ export class BlacklistCopy {
     return this.#bans.keys()
   }
 
-  banOf(peer: Uint8Array, nowMs: number): Ban | undefined {
-    const ban = this.#bans.size === 0 ? undefined : this.#bans.get(peerIdText(peer))
-    return ban !== undefined && nowMs < (ban.untilMs ?? Number.POSITIVE_INFINITY) ? ban : undefined
+  findBan(peer: Uint8Array, nowMs: number): Ban | undefined {
+    // Most lists are empty, and then we need not encode the id.
+    if (this.#bans.size === 0) {
+      return undefined
+    }
+
+    const ban = this.#bans.get(peerIdText(peer))
+    const hasEnded = nowMs >= (ban?.untilMs ?? Number.POSITIVE_INFINITY)
+    return hasEnded ? undefined : ban
   }
 }
 
@@ -76,6 +82,6 @@ export class BlacklistCache {
  * Returns the retry delay for a refused socket, or 0 for a permanent ban. The delay is capped at 49
  * days to fit a 32-bit field.
  */
-export function retryAfterMsOf(untilMs: number | null, nowMs: number): number {
+export function banRetryAfterMs(untilMs: number | null, nowMs: number): number {
   return untilMs === null ? 0 : Math.min(Math.max(1, Math.ceil(untilMs - nowMs)), 2 ** 32 - 1)
 }

@@ -20,7 +20,7 @@ import {
   type Offence,
   type OffenceCounts,
   type OffenceReport,
-  weightOf,
+  offenceWeight,
 } from './offences.ts'
 
 /**
@@ -142,23 +142,23 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   /** Returns undefined if the peer is not listed now. */
   listing(id: PeerId, nowMs: number): Listing | undefined {
-    return inForce(this.#known.get(id), nowMs)
+    return activeListing(this.#known.get(id), nowMs)
   }
 
   listings(nowMs: number): readonly Listing[] {
     return [...this.#known.values()]
-      .map((one) => inForce(one, nowMs))
-      .filter((one) => one !== undefined)
+      .map((offender) => activeListing(offender, nowMs))
+      .filter((listing) => listing !== undefined)
   }
 
   #offended(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
-    const before = this.#known.get(id) ?? unknown(id, nowMs)
+    const before = this.#known.get(id) ?? newOffender(id, nowMs)
     const offences = addOffenceCounts(before.offences, counts)
-    const weight = decayedWeight(before, nowMs) + weightOf(counts)
-    const noted = { ...before, offences, weight, weighedAtMs: nowMs }
+    const weight = decayedWeight(before, nowMs) + offenceWeight(counts)
+    const updated = { ...before, offences, weight, weighedAtMs: nowMs }
 
-    if (weight < OFFENCE_LISTED_AT || inForce(before, nowMs) !== undefined) {
-      return this.#set(noted, false, nowMs)
+    if (weight < OFFENCE_LISTED_AT || activeListing(before, nowMs) !== undefined) {
+      return this.#update(updated, nowMs)
     }
 
     const strikes = strikesLeft(before, nowMs)
@@ -167,13 +167,13 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       reason: mostSevere(offences),
       source: 'automatic',
       sinceMs: nowMs,
-      untilMs: nowMs + termMs(strikes),
+      untilMs: nowMs + banLengthMs(strikes),
       offences,
     }
 
     // The ban clears these offences, so the peer is banned again only for new ones.
-    const struck = {
-      ...noted,
+    const banned = {
+      ...updated,
       listing,
       strikes: strikes + 1,
       struckAtMs: nowMs,
@@ -181,7 +181,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       offences: {},
     }
 
-    return [{ kind: 'listed', listing }, ...this.#set(struck, true, nowMs)]
+    return [{ kind: 'listed', listing }, ...this.#store(banned, nowMs)]
   }
 
   #list(
@@ -189,8 +189,8 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     { reason, untilMs, note }: AdminTerms,
     nowMs: number,
   ): readonly BlacklistEffect[] {
-    const before = this.#known.get(id) ?? unknown(id, nowMs)
-    const isManual = inForce(before, nowMs)?.source === 'admin'
+    const before = this.#known.get(id) ?? newOffender(id, nowMs)
+    const isManual = activeListing(before, nowMs)?.source === 'admin'
     if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) {
       return [{ kind: 'full' }]
     }
@@ -207,12 +207,12 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       ...withNote,
     }
 
-    return [{ kind: 'listed', listing }, ...this.#set({ ...before, listing }, true, nowMs)]
+    return [{ kind: 'listed', listing }, ...this.#store({ ...before, listing }, nowMs)]
   }
 
   /** Lifts a ban, and also clears the peer's weight and strikes so that it gets a fresh start. */
   #unlist(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
-    if (inForce(this.#known.get(id), nowMs) === undefined) {
+    if (activeListing(this.#known.get(id), nowMs) === undefined) {
       return [{ kind: 'notListed', id }]
     }
 
@@ -223,12 +223,17 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     ]
   }
 
-  #set(offender: Offender, shouldStore: boolean, nowMs: number): readonly BlacklistEffect[] {
+  /** Updates a peer's record in memory and on disk. */
+  #store(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
+    return [{ kind: 'store', offender }, ...this.#update(offender, nowMs)]
+  }
+
+  /** Updates a peer's record in memory, which makes it the most recent one. */
+  #update(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
     this.#known.delete(offender.id)
     this.#known.set(offender.id, offender)
-    const stored: readonly BlacklistEffect[] = shouldStore ? [{ kind: 'store', offender }] : []
 
-    return [...stored, ...this.#makeRoom(nowMs)]
+    return this.#makeRoom(nowMs)
   }
 
   /**
@@ -241,27 +246,22 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       return []
     }
 
-    const rank = (one: Offender) => {
-      const listing = inForce(one, nowMs)
-      return listing === undefined
-        ? Number(one.strikes > 0)
-        : listing.source === 'automatic'
-          ? 2
-          : 3
-    }
-
     let victim: Offender | undefined
-    for (const one of this.#known.values()) {
-      if (victim === undefined || rank(one) < rank(victim)) {
-        victim = one
+    let victimRank: number = EVICTION_RANK.never
+
+    for (const offender of this.#known.values()) {
+      const rank = evictionRank(offender, nowMs)
+      if (rank < victimRank) {
+        victim = offender
+        victimRank = rank
       }
 
-      if (rank(victim) === 0) {
+      if (rank === EVICTION_RANK.withoutStrikes) {
         break
       }
     }
 
-    if (victim === undefined || rank(victim) === 3) {
+    if (victim === undefined) {
       return []
     }
 
@@ -274,7 +274,19 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   }
 }
 
-function unknown(id: PeerId, nowMs: number): Offender {
+/** Peers with a lower rank are evicted first. */
+const EVICTION_RANK = { withoutStrikes: 0, withStrikes: 1, bannedAutomatically: 2, never: 3 }
+
+function evictionRank(offender: Offender, nowMs: number): number {
+  const listing = activeListing(offender, nowMs)
+  if (listing === undefined) {
+    return offender.strikes > 0 ? EVICTION_RANK.withStrikes : EVICTION_RANK.withoutStrikes
+  }
+
+  return listing.source === 'automatic' ? EVICTION_RANK.bannedAutomatically : EVICTION_RANK.never
+}
+
+function newOffender(id: PeerId, nowMs: number): Offender {
   return {
     id,
     listing: undefined,
@@ -286,11 +298,10 @@ function unknown(id: PeerId, nowMs: number): Offender {
   }
 }
 
-function inForce(offender: Offender | undefined, nowMs: number): Listing | undefined {
+function activeListing(offender: Offender | undefined, nowMs: number): Listing | undefined {
   const listing = offender?.listing
-  return listing !== undefined && (listing.untilMs === null || nowMs < listing.untilMs)
-    ? listing
-    : undefined
+  const hasEnded = nowMs >= (listing?.untilMs ?? Number.POSITIVE_INFINITY)
+  return hasEnded ? undefined : listing
 }
 
 function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number {
@@ -299,9 +310,10 @@ function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number
 
 /** Returns the peer's strikes, minus one for each full day since its last strike. */
 function strikesLeft({ strikes, struckAtMs }: Offender, nowMs: number): number {
-  return Math.max(0, strikes - Math.floor(Math.max(0, nowMs - struckAtMs) / LISTING_FORGIVEN_MS))
+  const forgiven = Math.floor(Math.max(0, nowMs - struckAtMs) / LISTING_FORGIVEN_MS)
+  return Math.max(0, strikes - forgiven)
 }
 
-function termMs(strikes: number): number {
+function banLengthMs(strikes: number): number {
   return LISTING_TERMS_MS[Math.min(strikes, LISTING_TERMS_MS.length - 1)] as number
 }

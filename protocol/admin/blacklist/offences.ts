@@ -45,7 +45,7 @@ export interface OffenceReport {
   readonly counts: OffenceCounts
 }
 
-export function offenceOf(reason: string): Offence | undefined {
+export function toOffence(reason: string): Offence | undefined {
   if (reason === 'wrong-signature' || reason === 'wrong-key') {
     return 'forged'
   }
@@ -53,7 +53,7 @@ export function offenceOf(reason: string): Offence | undefined {
   return OFFENCES.find((offence) => offence === reason)
 }
 
-export function weightOf(counts: OffenceCounts): number {
+export function offenceWeight(counts: OffenceCounts): number {
   return OFFENCES.reduce(
     (sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence],
     0,
@@ -88,7 +88,7 @@ export class OffenceCounter {
     const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
     this.#peers.delete(id)
 
-    if (weightOf(counts) >= OFFENCE_REPORTED_AT) {
+    if (offenceWeight(counts) >= OFFENCE_REPORTED_AT) {
       return { peer, counts }
     }
 

@@ -64,8 +64,8 @@ interface Tally {
   readonly inherited: number
 }
 
-const keyOf = ({ client, route }: Pattern) => `${route} ${client}`
-const weightOf = ({ requests, inherited }: Tally) => requests + inherited
+const patternKey = ({ client, route }: Pattern) => `${route} ${client}`
+const tallyWeight = ({ requests, inherited }: Tally) => requests + inherited
 
 function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
   const before = tally.sources.get(source) ?? 0
@@ -104,8 +104,8 @@ export class AttackDetector {
       this.#nextWindow(nowMs)
     }
 
-    const key = keyOf(pattern)
-    const tally = this.#tallies.get(key) ?? this.#add(key)
+    const key = patternKey(pattern)
+    const tally = this.#tallies.get(key) ?? this.#addTally(key)
     tally.requests++
 
     if (isRefused) {
@@ -116,11 +116,12 @@ export class AttackDetector {
       return undefined
     }
 
+    // The refusals come from too few addresses to penalize everyone who matches the pattern.
     if (tally.spread < requestsMin * ATTACK_REFUSED_SHARE) {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     }
 
-    const attack = this.#active(key, nowMs) ?? this.#begin(key, pattern, nowMs)
+    const attack = this.#activeAttack(key, nowMs) ?? this.#beginAttack(key, pattern, nowMs)
     if (attack?.isBlocked === false) {
       attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
       attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
@@ -131,7 +132,7 @@ export class AttackDetector {
 
   /** Returns how many more milliseconds the pattern is blocked for, or 0 if it is not blocked. */
   blockedForMs(pattern: Pattern, nowMs: number): number {
-    const attack = this.#active(keyOf(pattern), nowMs)
+    const attack = this.#activeAttack(patternKey(pattern), nowMs)
     return attack?.isBlocked ? attack.untilMs - nowMs : 0
   }
 
@@ -145,12 +146,12 @@ export class AttackDetector {
     )
   }
 
-  #active(key: string, nowMs: number): Attack | undefined {
+  #activeAttack(key: string, nowMs: number): Attack | undefined {
     const attack = this.#attacks.get(key)
     return attack !== undefined && nowMs < attack.untilMs ? attack : undefined
   }
 
-  #begin(key: string, pattern: Pattern, nowMs: number): Attack | undefined {
+  #beginAttack(key: string, pattern: Pattern, nowMs: number): Attack | undefined {
     if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) {
       return undefined
     }
@@ -175,13 +176,13 @@ export class AttackDetector {
    * Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than
    * 1/64 of all requests.
    */
-  #add(key: string): Tally {
+  #addTally(key: string): Tally {
     let inherited = 0
     if (this.#tallies.size >= PATTERNS_MAX) {
       const [lightest, tally] = [...this.#tallies].reduce((a, b) =>
-        weightOf(b[1]) < weightOf(a[1]) ? b : a,
+        tallyWeight(b[1]) < tallyWeight(a[1]) ? b : a,
       )
-      inherited = weightOf(tally)
+      inherited = tallyWeight(tally)
       this.#tallies.delete(lightest)
     }
 

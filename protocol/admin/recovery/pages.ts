@@ -59,7 +59,7 @@ export interface StoredObject {
 }
 
 /** Returns the name of an object's store, as used in `BACKED_UP` and by `restore --only`. */
-export function storeOf({ binding, name }: StoredObject): string {
+export function storeName({ binding, name }: StoredObject): string {
   return binding === 'SERVICE_OBJECTS' ? parseServiceObjectName(name).service : binding
 }
 

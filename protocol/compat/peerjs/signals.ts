@@ -64,7 +64,7 @@ export function isRandomPeerjsId(id: string): boolean {
   return /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/.test(id)
 }
 
-export function peerjsShardOf(id: string): number {
+export function peerjsShardIndex(id: string): number {
   return shardOf(id, PEERJS_SHARDS)
 }
 
@@ -90,10 +90,8 @@ export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal 
 
   // The receiving client throws if an offer has no payload.
   const { connectionId } = jsonFields(payload)
-  if (
-    type !== 'LEAVE' &&
-    (typeof connectionId !== 'string' || connectionId.length > ECHOED_ID_LENGTH_MAX)
-  ) {
+  const hasValidId = typeof connectionId === 'string' && connectionId.length <= ECHOED_ID_LENGTH_MAX
+  if (type !== 'LEAVE' && !hasValidId) {
     return undefined
   }
 
@@ -108,7 +106,7 @@ export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal 
 }
 
 /** Returns the reply to an offer that was not delivered. The client reports `peer-unavailable`. */
-export function peerjsExpiryOf(offer: PeerjsSignal): PeerjsSignal {
+export function createExpirySignal(offer: PeerjsSignal): PeerjsSignal {
   const message = { type: 'EXPIRE', src: offer.dst, dst: offer.src } as const
   return { ...message, text: JSON.stringify(message) }
 }

@@ -67,10 +67,8 @@ export function readTrackerRequest(
 
   // A scrape without hashes lists no swarms, because anyone who learns a hash can join its swarm.
   if (action === 'scrape') {
-    return {
-      kind: 'scrape',
-      hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))],
-    }
+    const hashes = [hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId)
+    return { kind: 'scrape', hashes: [...new Set(hashes)] }
   }
 
   if (action !== 'announce' || !isId(hash) || !isId(peerId)) {
@@ -79,10 +77,7 @@ export function readTrackerRequest(
 
   const known = joined.get(hash)
   if (fields.answer !== undefined) {
-    const answer = known && relayed('answer', hash, known.peerId, fields)
-    return answer && isId(fields.to_peer_id)
-      ? { kind: 'answer', hash, toPeerId: fields.to_peer_id, answer }
-      : undefined
+    return known === undefined ? undefined : readAnswer(hash, known.peerId, fields)
   }
 
   if (fields.event === 'stopped') {
@@ -94,25 +89,13 @@ export function readTrackerRequest(
     return failure('too many swarms on this socket', hash)
   }
 
-  const offers: string[] = []
-  for (const offer of Array.isArray(fields.offers)
-    ? fields.offers.slice(0, TRACKER_OFFERS_MAX)
-    : []) {
-    const frame = relayed('offer', hash, peerId, jsonFields(offer))
-    if (frame !== undefined) {
-      offers.push(frame)
-    }
-  }
-
+  const offers = readOffers(hash, peerId, fields)
   const isSeeder = fields.left === 0 || fields.event === 'completed'
   const start = randomU32(random) >>> 4
 
   // Most announces change nothing, and so need not be saved.
-  if (
-    known?.peerId === peerId &&
-    known.isSeeder === isSeeder &&
-    known.announces >= TRACKER_WARM_UP.announces
-  ) {
+  const isUnchanged = known?.peerId === peerId && known.isSeeder === isSeeder
+  if (isUnchanged && known.announces >= TRACKER_WARM_UP.announces) {
     return { kind: 'announce', hash, membership: known, offers, cursor: start }
   }
 
@@ -126,6 +109,32 @@ export function readTrackerRequest(
 
   joined.set(hash, membership)
   return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
+}
+
+function readAnswer(hash: string, peerId: string, fields: JsonFields): SwarmRequest | undefined {
+  const answer = buildRelayFrame('answer', hash, peerId, fields)
+  if (answer === undefined || !isId(fields.to_peer_id)) {
+    return undefined
+  }
+
+  return { kind: 'answer', hash, toPeerId: fields.to_peer_id, answer }
+}
+
+/** Returns a frame for each valid offer of an announce. */
+function readOffers(hash: string, peerId: string, { offers }: JsonFields): string[] {
+  if (!Array.isArray(offers)) {
+    return []
+  }
+
+  const frames: string[] = []
+  for (const offer of offers.slice(0, TRACKER_OFFERS_MAX)) {
+    const frame = buildRelayFrame('offer', hash, peerId, jsonFields(offer))
+    if (frame !== undefined) {
+      frames.push(frame)
+    }
+  }
+
+  return frames
 }
 
 /**
@@ -143,7 +152,7 @@ function failure(reason: string, hash?: string): TrackerRequest {
  * Builds the frame to relay, copying only the known fields. Returns undefined if any of them is
  * invalid.
  */
-function relayed(
+function buildRelayFrame(
   type: 'offer' | 'answer',
   hash: string,
   peerId: string,
@@ -151,11 +160,8 @@ function relayed(
 ): string | undefined {
   const { sdp } = jsonFields(fields[type])
   const { offer_id } = fields
-  if (
-    typeof sdp !== 'string' ||
-    typeof offer_id !== 'string' ||
-    offer_id.length > ECHOED_ID_LENGTH_MAX
-  ) {
+  const hasValidId = typeof offer_id === 'string' && offer_id.length <= ECHOED_ID_LENGTH_MAX
+  if (typeof sdp !== 'string' || !hasValidId) {
     return undefined
   }
 

@@ -49,35 +49,44 @@ export class Swarms {
   }
 
   receive(from: SocketId, request: SwarmRequest): void {
-    const { hash } = request
+    switch (request.kind) {
+      case 'announce':
+        return this.#announce(from, request)
+
+      case 'answer':
+        for (const to of this.#swarms.get(request.hash)?.withPeerId(request.toPeerId) ?? []) {
+          this.#send(to, request.answer)
+        }
+        return
+
+      case 'stop':
+        this.#leave(from, request.hash)
+        return this.#send(from, this.#reply(request.hash, TRACKER_INTERVAL_SECONDS))
+
+      case 'leave':
+        return this.#leave(from, request.hash)
+    }
+  }
+
+  #announce(from: SocketId, request: Extract<SwarmRequest, { kind: 'announce' }>): void {
+    const { hash, membership, offers, cursor } = request
+    const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
+
+    const isWarmingUp = membership.announces < TRACKER_WARM_UP.announces
+    const interval = isWarmingUp ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
+    this.#send(from, this.#reply(hash, interval))
+
+    for (let index = 0; index < receivers.length; index++) {
+      this.#send(receivers[index] as SocketId, offers[index] as string)
+    }
+  }
+
+  #leave(socket: SocketId, hash: string): void {
     const swarm = this.#swarms.get(hash)
+    swarm?.delete(socket)
 
-    if (request.kind === 'announce') {
-      const { membership, offers, cursor } = request
-      const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
-      const isNew = membership.announces < TRACKER_WARM_UP.announces
-      this.#send(
-        from,
-        this.#reply(hash, isNew ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS),
-      )
-
-      for (let at = 0; at < receivers.length; at++) {
-        this.#send(receivers[at] as SocketId, offers[at] as string)
-      }
-    } else if (request.kind === 'answer') {
-      for (const to of swarm?.withPeerId(request.toPeerId) ?? []) {
-        this.#send(to, request.answer)
-      }
-    } else {
-      swarm?.delete(from)
-
-      if (swarm?.size === 0) {
-        this.#swarms.delete(hash)
-      }
-
-      if (request.kind === 'stop') {
-        this.#send(from, this.#reply(hash, TRACKER_INTERVAL_SECONDS))
-      }
+    if (swarm?.size === 0) {
+      this.#swarms.delete(hash)
     }
   }
 
@@ -87,7 +96,7 @@ export class Swarms {
   }
 }
 
-interface Member {
+interface SwarmMember {
   readonly socket: SocketId
   membership: Membership
 }
@@ -96,8 +105,8 @@ interface Member {
 class Swarm {
   seeders = 0
   /** Sorted by socket, so that the rotation has the same order after hibernation. */
-  readonly #members: Member[] = []
-  readonly #byPeerId = new Map<string, readonly Member[]>()
+  readonly #members: SwarmMember[] = []
+  readonly #byPeerId = new Map<string, readonly SwarmMember[]>()
 
   get size(): number {
     return this.#members.length
@@ -106,35 +115,42 @@ class Swarm {
   set(socket: SocketId, membership: Membership): void {
     const known = this.#members[this.#indexOf(socket)]
     if (known?.socket === socket && known.membership.peerId === membership.peerId) {
-      this.seeders -= Number(known.membership.isSeeder)
+      if (known.membership.isSeeder) {
+        this.seeders--
+      }
+
       known.membership = membership
     } else {
       this.delete(socket)
+
       const member = { socket, membership }
+      const withSameId = this.#byPeerId.get(membership.peerId) ?? []
       this.#members.splice(this.#indexOf(socket), 0, member)
-      this.#byPeerId.set(membership.peerId, [
-        ...(this.#byPeerId.get(membership.peerId) ?? []),
-        member,
-      ])
+      this.#byPeerId.set(membership.peerId, [...withSameId, member])
     }
 
-    this.seeders += Number(membership.isSeeder)
+    if (membership.isSeeder) {
+      this.seeders++
+    }
   }
 
   delete(socket: SocketId): void {
-    const at = this.#indexOf(socket)
-    const member = this.#members[at]
+    const index = this.#indexOf(socket)
+    const member = this.#members[index]
     if (member?.socket !== socket) {
       return
     }
 
     const { peerId, isSeeder } = member.membership
-    this.#members.splice(at, 1)
-    this.seeders -= Number(isSeeder)
+    this.#members.splice(index, 1)
 
-    const left = this.#byPeerId.get(peerId)?.filter((other) => other !== member) ?? []
-    if (left.length > 0) {
-      this.#byPeerId.set(peerId, left)
+    if (isSeeder) {
+      this.seeders--
+    }
+
+    const remaining = this.#byPeerId.get(peerId)?.filter((other) => other !== member) ?? []
+    if (remaining.length > 0) {
+      this.#byPeerId.set(peerId, remaining)
     } else {
       this.#byPeerId.delete(peerId)
     }
@@ -142,14 +158,15 @@ class Swarm {
 
   /** Returns up to `count` other members, beginning at the cursor. */
   others(socket: SocketId, cursor: number, count: number): readonly SocketId[] {
-    const own = this.#indexOf(socket)
-    const others = this.size - 1
+    const ownIndex = this.#indexOf(socket)
+    const otherCount = this.size - 1
     const chosen: SocketId[] = []
 
-    for (let step = 0; step < Math.min(count, others); step++) {
-      chosen.push(
-        (this.#members[(own + 1 + ((cursor + step) % others)) % this.size] as Member).socket,
-      )
+    for (let step = 0; step < Math.min(count, otherCount); step++) {
+      // The cursor counts from the member after this one, and wraps around before reaching it.
+      const offset = 1 + ((cursor + step) % otherCount)
+      const member = this.#members[(ownIndex + offset) % this.size] as SwarmMember
+      chosen.push(member.socket)
     }
 
     return chosen
@@ -168,6 +185,6 @@ class Swarm {
 
   /** Returns the socket's index in the sorted list, or the index at which it would be inserted. */
   #indexOf(socket: SocketId): number {
-    return firstIndex(this.size, (index) => (this.#members[index] as Member).socket >= socket)
+    return firstIndex(this.size, (index) => (this.#members[index] as SwarmMember).socket >= socket)
   }
 }

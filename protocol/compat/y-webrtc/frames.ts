@@ -9,9 +9,12 @@ import {
 
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
 
+const TOPICS_MAX = 100
+const TOPICS_LENGTH_MAX = 4_000
+
 /** Returns true if the topics are few and short enough to fit into a socket's attachment. */
 export function areTopicsWithinLimits(topics: readonly string[]): boolean {
-  return topics.length <= 100 && topics.join('').length <= 4_000
+  return topics.length <= TOPICS_MAX && topics.join('').length <= TOPICS_LENGTH_MAX
 }
 
 export const Y_WEBRTC_PING = '{"type":"ping"}'
@@ -48,9 +51,8 @@ export function parseTopicFrame(text: string): TopicFrame | undefined {
       return undefined
     }
 
-    return Array.isArray(topics) && topics.every((each) => typeof each === 'string')
-      ? { type, topics }
-      : undefined
+    const areStrings = Array.isArray(topics) && topics.every((name) => typeof name === 'string')
+    return areStrings ? { type, topics } : undefined
   } catch {
     return undefined
   }

@@ -13,13 +13,13 @@ export interface AwarenessClock {
   readonly clock: number
 }
 
-interface Row<Socket> extends AwarenessClock {
+interface AwarenessRow<Socket> extends AwarenessClock {
   readonly socket: Socket
   readonly received?: { readonly state: string; readonly atMs: number }
 }
 
 export class AwarenessTable<Socket> {
-  readonly #rows = new Map<number, Row<Socket>>()
+  readonly #rows = new Map<number, AwarenessRow<Socket>>()
 
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
     for (const { client, clock } of clocks) {
@@ -41,29 +41,33 @@ export class AwarenessTable<Socket> {
     entries: readonly AwarenessEntry[],
     nowMs: number,
   ): readonly AwarenessEntry[] {
-    return entries.filter(({ client, clock, state }) => {
-      const row = this.#rows.get(client)
-      const isOwner = row?.socket === socket
+    return entries.filter((entry) => this.#apply(socket, entry, nowMs))
+  }
 
-      if (row !== undefined && clock < row.clock) {
-        return false
-      }
+  /** Returns true if the entry changed the table. */
+  #apply(socket: Socket, { client, clock, state }: AwarenessEntry, nowMs: number): boolean {
+    const row = this.#rows.get(client)
+    if (row !== undefined && clock < row.clock) {
+      return false
+    }
 
-      if (state === null) {
-        return isOwner && this.#rows.delete(client)
-      }
+    const isOwner = row?.socket === socket
+    if (state === null) {
+      return isOwner && this.#rows.delete(client)
+    }
 
-      if (clock === row?.clock && (!isOwner || row.received !== undefined)) {
-        return false
-      }
+    // The same clock again is an echo, unless the owner resends a state that hibernation has lost.
+    const restoresState = isOwner && row?.received === undefined
+    if (clock === row?.clock && !restoresState) {
+      return false
+    }
 
-      if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) {
-        return false
-      }
+    if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) {
+      return false
+    }
 
-      this.#rows.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
-      return true
-    })
+    this.#rows.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
+    return true
   }
 
   /**
@@ -79,18 +83,21 @@ export class AwarenessTable<Socket> {
     return clocks.map((clock) => ({ ...clock, state: null }))
   }
 
+  /** Returns the states that have not timed out. */
   current(nowMs: number): readonly AwarenessEntry[] {
-    return [...this.#rows.values()].flatMap(({ client, clock, received }) =>
-      received !== undefined && nowMs - received.atMs < AWARENESS_TIMEOUT_MS
-        ? [{ client, clock, state: received.state }]
-        : [],
-    )
+    const entries: AwarenessEntry[] = []
+    for (const { client, clock, received } of this.#rows.values()) {
+      if (received !== undefined && nowMs - received.atMs < AWARENESS_TIMEOUT_MS) {
+        entries.push({ client, clock, state: received.state })
+      }
+    }
+
+    return entries
   }
 
   /** Returns the sockets whose states were lost in hibernation. */
   socketsToQuery(): ReadonlySet<Socket> {
-    return new Set(
-      [...this.#rows.values()].filter((row) => row.received === undefined).map((row) => row.socket),
-    )
+    const lost = [...this.#rows.values()].filter((row) => row.received === undefined)
+    return new Set(lost.map((row) => row.socket))
   }
 }

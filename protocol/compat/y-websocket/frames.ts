@@ -48,10 +48,7 @@ export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
     }
 
     if (type === TYPE.awareness) {
-      return {
-        kind: 'awareness',
-        entries: readEntries(new Reader(reader.bytes(readVarint(reader)))),
-      }
+      return { kind: 'awareness', entries: readEntries(new Reader(readBytes(reader))) }
     }
 
     // Other Yjs providers define additional message types.
@@ -60,7 +57,7 @@ export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
     }
 
     const kind = SYNC_KINDS[readVarint(reader)]
-    return kind && { kind, bytes: reader.bytes(readVarint(reader)) }
+    return kind && { kind, bytes: readBytes(reader) }
   } catch {
     return undefined
   }
@@ -104,6 +101,7 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
   return entries
 }
 
+/** Each byte holds seven bits, lowest first. Its high bit is set if another byte follows. */
 function readVarint(reader: Reader): number {
   let value = 0
   for (let factor = 1; factor < Number.MAX_SAFE_INTEGER; factor *= 128) {
@@ -118,10 +116,18 @@ function readVarint(reader: Reader): number {
   throw new RangeError('the varint is too large')
 }
 
+function readBytes(reader: Reader): Uint8Array {
+  return reader.bytes(readVarint(reader))
+}
+
 function writeVarint(writer: Writer, value: number): Writer {
-  return value < 128
-    ? writer.u8(value)
-    : writeVarint(writer.u8(128 + (value % 128)), Math.floor(value / 128))
+  let rest = value
+  while (rest >= 128) {
+    writer.u8(128 + (rest % 128))
+    rest = Math.floor(rest / 128)
+  }
+
+  return writer.u8(rest)
 }
 
 function writeBytes(writer: Writer, bytes: Uint8Array): Writer {

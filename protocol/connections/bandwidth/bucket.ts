@@ -1,6 +1,7 @@
 // A token bucket that counts bytes. Its rate may change at any time, and a sender can reserve
 // tokens for data that it will send later.
 
+/** Allows for rounding errors, which could otherwise delay a send that is exactly on time. */
 const ROUNDING_MS = 0.001
 
 export class Bucket {
@@ -12,7 +13,8 @@ export class Bucket {
    * bucket.
    */
   readyAtMs(bytes: number, kbps: number, burstMs: number): number {
-    return this.#paidUntilMs + Math.min(durationMs(bytes, kbps), burstMs) - burstMs - ROUNDING_MS
+    const neededMs = Math.min(durationMs(bytes, kbps), burstMs)
+    return this.#paidUntilMs + neededMs - burstMs - ROUNDING_MS
   }
 
   take(bytes: number, kbps: number, atMs: number): void {

@@ -32,7 +32,7 @@ type Flow<Item> = {
   cost: number
 }
 
-const costOf = ({ bytes }: Forwarded) => bytes.length + OVERHEAD_BYTES
+const recordCost = ({ bytes }: Forwarded) => bytes.length + OVERHEAD_BYTES
 
 export class ForwardingQueue<Item extends Forwarded> {
   /** A flow moves to the end when it is served, so that the flows of one sender take turns. */
@@ -52,31 +52,21 @@ export class ForwardingQueue<Item extends Forwarded> {
   /** Adds a record. Returns false if this record or others had to be dropped. */
   push(item: Item): boolean {
     const { from, to } = item
-    const flowsToReceiver = () => [...this.#flows].filter((flow) => flow.to === to)
-    const flow = flowsToReceiver().find((each) => each.from === from) ?? {
-      from,
-      to,
-      items: [],
-      cost: 0,
-    }
+    const existing = this.#flowsTo(to).find((flow) => flow.from === from)
+    const flow = existing ?? { from, to, items: [], cost: 0 }
 
     flow.items.push(item)
-    flow.cost += costOf(item)
+    flow.cost += recordCost(item)
     this.#flows.add(flow)
 
     if (!this.#positions.has(from)) {
       this.#positions.set(from, this.#clock)
     }
 
-    const isOverfull = () =>
-      flowsToReceiver().reduce((sum, { cost }) => sum + cost, 0) > WAITING_BYTES_MAX
-    const fits = !isOverfull()
-
-    while (isOverfull()) {
-      const longest = flowsToReceiver().reduce((one, other) =>
-        other.cost > one.cost ? other : one,
-      )
-      this.#remove(longest, -1)
+    const fits = !this.#isOverfull(to)
+    while (this.#isOverfull(to)) {
+      const longest = this.#flowsTo(to).reduce((a, b) => (b.cost > a.cost ? b : a))
+      this.#remove(longest, longest.items.length - 1)
     }
 
     return fits
@@ -89,38 +79,48 @@ export class ForwardingQueue<Item extends Forwarded> {
   shift(hasBandwidth: (to: string) => boolean): Item | undefined {
     const isReady = (to: string) =>
       (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
-    const ready = new Map<string, Flow<Item>>()
 
+    // Each sender competes with the first of its flows whose receiver is ready.
+    const ready = new Map<string, Flow<Item>>()
     for (const flow of this.#flows) {
       if (!ready.has(flow.from) && isReady(flow.to)) {
         ready.set(flow.from, flow)
       }
     }
 
-    const endOf = ({ from, items }: Flow<Item>) =>
-      (this.#positions.get(from) ?? 0) + costOf(items[0] as Item)
-    const [next] = [...ready.values()].sort((one, other) => endOf(one) - endOf(other))
+    const nextPosition = ({ from, items }: Flow<Item>) =>
+      (this.#positions.get(from) ?? 0) + recordCost(items[0] as Item)
+    const [next] = [...ready.values()].sort((one, other) => nextPosition(one) - nextPosition(other))
     if (next === undefined) {
       return undefined
     }
 
-    this.#clock = Math.max(this.#clock, endOf(next))
+    this.#clock = Math.max(this.#clock, nextPosition(next))
     this.#positions.set(next.from, this.#clock)
     this.#flows.delete(next)
     this.#flows.add(next)
 
     const item = this.#remove(next, 0)
-    add(this.#unacknowledgedBytes, item.to, costOf(item))
+    addToTotal(this.#unacknowledgedBytes, item.to, recordCost(item))
     return item
   }
 
   settled(item: Item): void {
-    add(this.#unacknowledgedBytes, item.to, -costOf(item))
+    addToTotal(this.#unacknowledgedBytes, item.to, -recordCost(item))
   }
 
-  #remove(flow: Flow<Item>, at: number): Item {
-    const [item] = flow.items.splice(at, 1) as [Item]
-    flow.cost -= costOf(item)
+  #flowsTo(receiver: string): Flow<Item>[] {
+    return [...this.#flows].filter((flow) => flow.to === receiver)
+  }
+
+  #isOverfull(receiver: string): boolean {
+    const waitingBytes = this.#flowsTo(receiver).reduce((sum, { cost }) => sum + cost, 0)
+    return waitingBytes > WAITING_BYTES_MAX
+  }
+
+  #remove(flow: Flow<Item>, index: number): Item {
+    const [item] = flow.items.splice(index, 1) as [Item]
+    flow.cost -= recordCost(item)
 
     if (flow.items.length === 0) {
       this.#flows.delete(flow)
@@ -134,7 +134,7 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 }
 
-function add(totals: Map<string, number>, key: string, bytes: number): void {
+function addToTotal(totals: Map<string, number>, key: string, bytes: number): void {
   const total = (totals.get(key) ?? 0) + bytes
   if (total === 0) {
     totals.delete(key)

@@ -1,7 +1,7 @@
 // Decides when each message and stream chunk may be sent. A request to send first waits for the
 // limits that apply to its destination: our upload limit per peer, the receiver's download limit,
 // and the pacer (pacer.ts). It then waits for the total upload bandwidth, which is divided among
-// the kinds of traffic (the *shares*) by weighted fair queueing. See ../README.md.
+// the kinds of traffic (the *shares*) in shares.ts. See ../README.md.
 //
 // Invariants
 // 1. Each request to send is answered by exactly one `grant` effect.
@@ -9,12 +9,13 @@
 //    the queue is full. A refused message does not count towards any limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES, type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
-import { SHARES, type Share } from '../../core/base/traffic.ts'
+import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import type { Share } from '../../core/base/traffic.ts'
 import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import { Pacer } from './pacer.ts'
+import { type SendRequest, Shares } from './shares.ts'
 
 /** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
@@ -37,24 +38,34 @@ const FAR_MS = 200
  */
 const SLOW_BATCH_MS = 100
 const FAR_BATCH_MS = 20
+/**
+ * A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never
+ * smaller than one packet.
+ */
+const CHUNK_MS = 10
+const CHUNK_BYTES_MIN = 1_000
+/**
+ * While data arrives, a receiver resends its limit at this interval, well before the sender would
+ * stop yielding to its live traffic.
+ */
+const RESEND_LIMIT_MS = LIVE_MS / 3
+/**
+ * The download limit is divided only among peers that stream, or whose messages use more than this
+ * fraction of it. Otherwise each line of a chat would halve the speed of a file.
+ */
+const BUSY_SENDER_FRACTION = 0.02
+/** A link counts as slow for this long after it was congested. */
+const SLOW_MS = 60_000
+/** The per-peer forwarding limit never shrinks below this fraction of its setting. */
+const FORWARD_FACTOR_MIN = 0.05
+const KILOBIT_BYTES = 125
+const UNLIMITED = Number.POSITIVE_INFINITY
 
 interface BandwidthConfig {
   readonly settings: ConnectionSettings
   /** Returns true while this client is in a call, a game or a live stream. */
   readonly isLive: () => boolean
-  readonly roundTripOf: (peer: string) => number | undefined
-}
-
-/**
- * A request for permission to send. The machine responds with exactly one `grant` that has the same
- * ticket.
- */
-export interface Request {
-  readonly ticket: number
-  readonly peer: string
-  readonly bytes: number
-  readonly share: Share
-  readonly priority: Priority
+  readonly getRoundTripMs: (peer: string) => number | undefined
 }
 
 /** What a receiver asks of a sender: to let bulk streams yield, and to keep to a rate. */
@@ -64,15 +75,15 @@ export interface Limit {
 }
 
 export type BandwidthInput =
-  | ({ readonly kind: 'message'; readonly forOthers: boolean } & Request)
+  | ({ readonly kind: 'message'; readonly forOthers: boolean } & SendRequest)
   /**
    * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each
    * lane asks for only one at a time. `isCounted` marks the beginning of a channel message, which
    * counts towards `sendsPerSecond`.
    */
-  | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & Request)
+  | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
   /** A stream may be granted fewer bytes than it requested. */
-  | ({ readonly kind: 'stream' } & Request)
+  | ({ readonly kind: 'stream' } & SendRequest)
   /** The peer acknowledged data from our streams, or sent us data on its streams. */
   | {
       readonly kind: 'moved'
@@ -152,162 +163,6 @@ class PeerState {
   }
 }
 
-/**
- * The upload bandwidth is divided by weight among the shares that have data waiting. A share below
- * its minimum rate is served first.
- */
-const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbps', number>>> = {
-  bulk: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
-  live: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
-  consensus: { weight: 10, minKbps: 100, maxKbps: 10_000 },
-  telemetry: { weight: 5, minKbps: 10, maxKbps: 1_000 },
-  control: { weight: 5, minKbps: 10, maxKbps: 1_000 },
-}
-
-interface ShareQueue {
-  readonly share: Share
-  readonly requests: PriorityQueue<Request>
-  readonly floor: Bucket
-  readonly ceiling: Bucket
-  /**
-   * The number of bytes sent, divided by the share's weight. The share with the lowest value is
-   * served next.
-   */
-  served: number
-}
-
-/**
- * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities
- * are weighted by `priorityRatio`.
- */
-class Shares {
-  readonly #settings: ConnectionSettings
-  readonly #upload = new Bucket()
-  readonly #queues: readonly ShareQueue[]
-  /**
-   * When an idle share becomes active, its `served` count is raised to this value, so that idling
-   * gives the share no advantage.
-   */
-  #level = 0
-
-  constructor(settings: ConnectionSettings) {
-    this.#settings = settings
-    this.#queues = SHARES.map((share) => ({
-      share,
-      requests: new PriorityQueue(settings),
-      floor: new Bucket(),
-      ceiling: new Bucket(),
-      served: 0,
-    }))
-  }
-
-  get length(): number {
-    return this.#queues.reduce((sum, { requests }) => sum + requests.length, 0)
-  }
-
-  /** When the next request can be sent. Infinite if nothing is waiting. */
-  get readyAtMs(): number {
-    const { uploadKbps, burstMs } = this.#settings
-    const ownMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
-    // A request of any size may be sent as soon as the upload bucket has some tokens. If each
-    // request had to wait for all of its tokens, small requests would always overtake large ones.
-    return Math.max(ownMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
-  }
-
-  push(request: Request): void {
-    const queue = this.#queueOf(request)
-    if (queue.requests.length === 0) {
-      queue.served = Math.max(queue.served, this.#level)
-    }
-
-    queue.requests.push(request)
-  }
-
-  /**
-   * Removes and returns the requests that may be sent now.
-   *
-   * A stream or a lane asks for its next chunk only once the previous one is granted. If the
-   * tokens that a late timer has let pile up were spent at once, every share would get one chunk,
-   * whatever its weight. So we stop when a share runs empty, and continue with the next request,
-   * which usually comes from that share, or else with a timer.
-   */
-  takeReady(nowMs: number): Request[] {
-    const isLimited = this.#settings.uploadKbps < UNLIMITED
-    const taken: Request[] = []
-
-    for (let next = this.#shift(nowMs); next !== undefined; next = this.#shift(nowMs)) {
-      taken.push(next)
-      if (isLimited && this.#queueOf(next).requests.length === 0) {
-        break
-      }
-    }
-
-    return taken
-  }
-
-  #queueOf({ share }: Request): ShareQueue {
-    return this.#queues[SHARES.indexOf(share)] as ShareQueue
-  }
-
-  #shift(nowMs: number): Request | undefined {
-    if (this.readyAtMs > nowMs) {
-      return undefined
-    }
-
-    const { uploadKbps, burstMs } = this.#settings
-    const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
-    const starving = ready.filter(
-      ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
-    )
-    const queue = (starving.length > 0 ? starving : ready).reduce((a, b) =>
-      b.served < a.served ? b : a,
-    )
-    const request = queue.requests.shift() as Request
-    const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
-
-    if (starving.length > 0) {
-      queue.floor.take(request.bytes, minKbps, nowMs)
-    }
-
-    queue.ceiling.take(request.bytes, maxKbps, nowMs)
-    this.#upload.take(request.bytes, uploadKbps, nowMs)
-    this.#level = queue.served
-    queue.served += request.bytes / weight
-
-    return request
-  }
-
-  #readyAtMs({ share, requests, ceiling }: ShareQueue): number {
-    const { burstMs } = this.#settings
-    return requests.length === 0
-      ? Number.POSITIVE_INFINITY
-      : ceiling.readyAtMs(0, SHARE_LIMITS[share].maxKbps, burstMs)
-  }
-}
-
-/**
- * A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never
- * smaller than one packet.
- */
-const CHUNK_MS = 10
-const CHUNK_BYTES_MIN = 1_000
-/**
- * While data arrives, a receiver resends its limit at this interval, well before the sender would
- * stop yielding to its live traffic.
- */
-const RESEND_LIMIT_MS = LIVE_MS / 3
-/**
- * The download limit is divided only among peers that stream, or whose messages use more than this
- * fraction of it. Otherwise each line of a chat would halve the speed of a file.
- */
-const BUSY_SENDER_FRACTION = 0.02
-/** A link counts as slow for this long after it was congested. */
-const SLOW_MS = 60_000
-/** The per-peer forwarding limit never shrinks below this fraction of its setting. */
-const FORWARD_FACTOR_MIN = 0.05
-const KILOBIT_BYTES = 125
-const UNLIMITED = Number.POSITIVE_INFINITY
-
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #shares: Shares
@@ -316,7 +171,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * The requests that are delayed by a per-peer limit, sorted by the time at which they may
    * proceed.
    */
-  readonly #delayed: { readonly request: Request; readonly atMs: number }[] = []
+  readonly #delayed: { readonly request: SendRequest; readonly atMs: number }[] = []
   readonly #forwarded = new Bucket()
   #forwardedBytes = 0
   #forwardFactor = 1
@@ -342,7 +197,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   /** Returns false if no limit applies to a stream. Such a stream can bypass this machine. */
-  limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
+  limitsStream(peer: string, share: Share, nowMs: number): boolean {
     return this.#maxKbpsTo(peer) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
@@ -363,7 +218,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return { batchMs: SLOW_BATCH_MS, isSlow: true }
     }
 
-    const isFar = (this.#config.roundTripOf(peer) ?? 0) > FAR_MS
+    const isFar = (this.#config.getRoundTripMs(peer) ?? 0) > FAR_MS
     return { batchMs: isFar ? FAR_BATCH_MS : 0, isSlow: false }
   }
 
@@ -382,8 +237,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   #grant(nowMs: number): void {
-    const due = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
-    for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due)) {
+    const firstNotDue = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
+    const dueCount = firstNotDue < 0 ? this.#delayed.length : firstNotDue
+    for (const { request } of this.#delayed.splice(0, dueCount)) {
       this.#shares.push(request)
     }
 
@@ -395,24 +251,24 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #receive(input: BandwidthInput): void {
     switch (input.kind) {
       case 'message':
-        return this.#message(input, input.forOthers)
+        return this.#requestMessage(input, input.forOthers)
 
       case 'fragment':
-        return this.#fragment(input, input.isCounted)
+        return this.#requestFragment(input, input.isCounted)
 
       case 'stream':
-        return this.#stream(input)
+        return this.#requestStream(input)
 
       case 'moved':
         if (input.isOurs) {
-          return this.#state(input.peer).acknowledged(input.bytes, this.#nowMs)
+          return this.#getState(input.peer).acknowledged(input.bytes, this.#nowMs)
         }
 
-        this.#state(input.peer).busyAtMs = this.#nowMs
+        this.#getState(input.peer).busyAtMs = this.#nowMs
         return this.#refreshLimit(input.peer)
 
       case 'received':
-        return this.#received(input.peer, input.bytes)
+        return this.#countReceived(input.peer, input.bytes)
 
       case 'reachable':
         return this.#announceLimit(input.peer)
@@ -421,7 +277,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
 
       case 'limit': {
-        const state = this.#state(input.peer)
+        const state = this.#getState(input.peer)
         state.requestedKbps = input.kbps
         state.liveUntilMs = this.#nowMs + (input.isLive ? LIVE_MS : 0)
         return
@@ -431,24 +287,23 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         if (input.hasEnded) {
           this.#states.delete(input.peer)
         } else if (this.#states.has(input.peer)) {
-          this.#state(input.peer).pacer = undefined
+          this.#getState(input.peer).pacer = undefined
         }
     }
   }
 
   // ---- messages ---------------------------------------------------------------------------------
 
-  #message(request: Request, forOthers: boolean): void {
+  #requestMessage(request: SendRequest, forOthers: boolean): void {
     const { ticket, peer, bytes, priority } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
-    const state = this.#state(peer)
+    const state = this.#getState(peer)
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
+
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
-    if (
-      isFull ||
-      (forOthers && ((isSlow && !isUrgent) || !this.mayForward(peer, bytes, this.#nowMs, true)))
-    ) {
+    const isTooSlowToForward = forOthers && isSlow && !isUrgent
+    if (isFull || isTooSlowToForward || (forOthers && !this.#chargeForwarding(peer, bytes))) {
       this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
       return
     }
@@ -465,9 +320,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
-  #fragment(request: Request, isCounted: boolean): void {
+  #requestFragment(request: SendRequest, isCounted: boolean): void {
     const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
-    const { upload, sends, requested, requestedKbps } = this.#state(request.peer)
+    const { upload, sends, requested, requestedKbps } = this.#getState(request.peer)
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
 
@@ -481,31 +336,33 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   /**
-   * Returns true if both the total and the per-peer bucket have room for these forwarded bytes. If
-   * so, `isCharged` takes them from both.
+   * Returns true if both the total and the per-peer forwarding limit have room for these bytes.
    */
-  mayForward(peer: string, bytes: number, nowMs: number, isCharged = false): boolean {
+  mayForward(peer: string, bytes: number, nowMs: number): boolean {
     const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#nowMs = nowMs
-    this.#adapt()
+    this.#adaptForwardingLimit()
 
-    const buckets = [
-      [this.#forwarded, forwardKbps],
-      [this.#state(peer).forwarded, peerForwardKbps * this.#forwardFactor],
-    ] as const
-    if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs)) {
+    const { forwarded } = this.#getState(peer)
+    const peerKbps = peerForwardKbps * this.#forwardFactor
+    const isOverLimit =
+      this.#forwarded.readyAtMs(bytes, forwardKbps, burstMs) > nowMs ||
+      forwarded.readyAtMs(bytes, peerKbps, burstMs) > nowMs
+
+    return !isOverLimit
+  }
+
+  /** Counts the bytes towards both forwarding limits, or returns false if they do not fit. */
+  #chargeForwarding(peer: string, bytes: number): boolean {
+    if (!this.mayForward(peer, bytes, this.#nowMs)) {
       return false
     }
 
-    if (!isCharged) {
-      return true
-    }
-
-    for (const [bucket, kbps] of buckets) {
-      bucket.take(bytes, kbps, this.#nowMs)
-    }
-
+    const { forwardKbps, peerForwardKbps } = this.#config.settings
+    this.#forwarded.take(bytes, forwardKbps, this.#nowMs)
+    this.#getState(peer).forwarded.take(bytes, peerForwardKbps * this.#forwardFactor, this.#nowMs)
     this.#forwardedBytes += bytes
+
     return true
   }
 
@@ -513,18 +370,24 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * Lowers the per-peer forwarding limit while the total limit is nearly reached, so that a few
    * peers cannot use up all of the bandwidth.
    */
-  #adapt(): void {
+  #adaptForwardingLimit(): void {
     const { forwardKbps } = this.#config.settings
     this.#adaptedAtMs ??= this.#nowMs
 
-    const passedMs = this.#nowMs - this.#adaptedAtMs
-    if (passedMs < ADAPT_MS) {
+    const elapsedMs = this.#nowMs - this.#adaptedAtMs
+    if (elapsedMs < ADAPT_MS) {
       return
     }
 
-    const use = (this.#forwardedBytes * 8) / passedMs / forwardKbps
-    const step = use > BUSY_ABOVE ? BUSY_FACTOR : use < QUIET_BELOW ? QUIET_FACTOR : 1
-    const factor = this.#forwardFactor * step ** Math.floor(passedMs / ADAPT_MS)
+    const utilisation = (this.#forwardedBytes * 8) / elapsedMs / forwardKbps
+    let step = 1
+    if (utilisation > BUSY_ABOVE) {
+      step = BUSY_FACTOR
+    } else if (utilisation < QUIET_BELOW) {
+      step = QUIET_FACTOR
+    }
+
+    const factor = this.#forwardFactor * step ** Math.floor(elapsedMs / ADAPT_MS)
     this.#forwardFactor = Math.min(1, Math.max(FORWARD_FACTOR_MIN, factor))
     this.#forwardedBytes = 0
     this.#adaptedAtMs = this.#nowMs
@@ -532,21 +395,20 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   // ---- streams ----------------------------------------------------------------------------------
 
-  #stream(request: Request): void {
+  #requestStream(request: SendRequest): void {
     const { peer, share } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
     const nowMs = this.#nowMs
-    const state = this.#state(peer)
-    const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
-    if (pacer?.probes(nowMs)) {
+    const state = this.#getState(peer)
+    const pacer = this.#yields(peer, share, nowMs) ? this.#getPacer(peer) : undefined
+    if (pacer?.shouldProbe(nowMs)) {
       this.#effects.push({ kind: 'probe', peer })
     }
 
     const kbps = Math.min(this.#maxKbpsTo(peer), pacer?.kbps ?? UNLIMITED)
-    const bytes = Math.min(
-      request.bytes,
-      Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)),
-    )
+    const chunkBytes = Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8))
+    const bytes = Math.min(request.bytes, chunkBytes)
+
     const atMs = Math.max(
       state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
       state.requested.reserve(bytes, state.requestedKbps, burstMs, nowMs),
@@ -556,9 +418,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay({ ...request, bytes }, atMs)
   }
 
-  #pacerOf(peer: string): Pacer {
-    const state = this.#state(peer)
-    state.pacer ??= new Pacer(this.#config.roundTripOf(peer))
+  #getPacer(peer: string): Pacer {
+    const state = this.#getState(peer)
+    state.pacer ??= new Pacer(this.#config.getRoundTripMs(peer))
     return state.pacer
   }
 
@@ -566,7 +428,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * Bulk streams slow down if either peer has live traffic, because the bottleneck may be in either
    * peer's network.
    */
-  #yields(peer: string, share: Request['share'], nowMs: number): boolean {
+  #yields(peer: string, share: Share, nowMs: number): boolean {
     if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') {
       return false
     }
@@ -587,7 +449,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   /**
    * Stays true after a limit is lifted, because a peer that we could not reach at that moment may
-   * still keep to it.
+   * still observe it.
    */
   get limitsDownload(): boolean {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
@@ -595,8 +457,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return this.#hasLimitedDownload
   }
 
-  #received(peer: string, bytes: number): void {
-    const state = this.#state(peer)
+  #countReceived(peer: string, bytes: number): void {
+    const state = this.#getState(peer)
     if (this.#nowMs >= state.received.sinceMs + RESEND_LIMIT_MS) {
       state.received = { sinceMs: this.#nowMs, bytes: 0 }
     }
@@ -612,7 +474,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   #refreshLimit(peer: string): void {
-    const { sentLimit } = this.#state(peer)
+    const { sentLimit } = this.#getState(peer)
     if (sentLimit !== undefined && this.#nowMs < sentLimit.atMs + RESEND_LIMIT_MS) {
       return
     }
@@ -624,13 +486,13 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   #announceLimit(peer: string): void {
     const kbps = this.#downloadKbpsFor(peer)
-    if (kbps !== this.#state(peer).sentLimit?.kbps) {
+    if (kbps !== this.#getState(peer).sentLimit?.kbps) {
       this.#sendLimit(peer, { isLive: this.#isLive, kbps })
     }
   }
 
   #sendLimit(peer: string, limit: Limit): void {
-    this.#state(peer).sentLimit = { kbps: limit.kbps, atMs: this.#nowMs }
+    this.#getState(peer).sentLimit = { kbps: limit.kbps, atMs: this.#nowMs }
     this.#effects.push({ kind: 'limit', peer, ...limit })
   }
 
@@ -649,14 +511,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return Math.min(uploadKbps, peerUploadKbps, this.#states.get(peer)?.requestedKbps ?? UNLIMITED)
   }
 
-  #delay(request: Request, atMs: number): void {
-    this.#delayed.splice(this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1, 0, {
-      request,
-      atMs,
-    })
+  #delay(request: SendRequest, atMs: number): void {
+    const index = this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1
+    this.#delayed.splice(index, 0, { request, atMs })
   }
 
-  #state(peer: string): PeerState {
+  #getState(peer: string): PeerState {
     const state = this.#states.get(peer) ?? new PeerState()
     this.#states.set(peer, state)
     return state

@@ -65,7 +65,9 @@ export class Pacer {
   #isProbing = false
   /** The last `FILTER_PROBES` probes. The list is cleared when congestion is detected. */
   #latest: readonly Probe[] = []
-  #shortestMs: [earlier: number, current: number]
+  /** The shortest round trips of the previous and the current `BASE_PERIOD_MS`. */
+  #previousShortestMs: number
+  #shortestMs: number
   #periodEndsAtMs = 0
   #overdueAtMs = 0
   #jitterMs = 0
@@ -76,7 +78,8 @@ export class Pacer {
   #wasLimiting = false
 
   constructor(roundTripMs = Number.POSITIVE_INFINITY) {
-    this.#shortestMs = [roundTripMs, roundTripMs]
+    this.#previousShortestMs = roundTripMs
+    this.#shortestMs = roundTripMs
   }
 
   /** Returns when the bytes may be sent. */
@@ -90,7 +93,7 @@ export class Pacer {
    * Returns true if a probe should be sent now. Also slows down if the last probe is overdue, which
    * is an early sign of congestion.
    */
-  probes(nowMs: number): boolean {
+  shouldProbe(nowMs: number): boolean {
     const sinceMs = nowMs - this.#probedAtMs
     if (this.#isProbing && nowMs >= this.#overdueAtMs) {
       this.kbps = Math.max(FLOOR_KBPS, this.kbps / 2)
@@ -118,38 +121,37 @@ export class Pacer {
     }
 
     this.#isProbing = false
-    this.#measured(nowMs - this.#probedAtMs, nowMs)
+    this.#recordRoundTrip(nowMs - this.#probedAtMs, nowMs)
 
     const targetMs = delayMs + 1.5 * this.#jitterMs
-    const queuesMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
-    const queueMs = Math.min(...queuesMs)
-    if (queuesMs.length === FILTER_PROBES && queueMs > targetMs) {
+    const queueDelaysMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
+    const queueMs = Math.min(...queueDelaysMs)
+    const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs
+    const isQueueShort = (queueDelaysMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)
+
+    if (isCongested) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
-    } else if (
-      this.#wasLimiting &&
-      (queuesMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)
-    ) {
-      const ofCongested = this.kbps / (this.congested?.kbps ?? Number.POSITIVE_INFINITY)
-      const isNear = ofCongested > NEAR.from && ofCongested < NEAR.to
-      const nearKbps = Math.max(STEP_KBPS_MIN, this.kbps * GROWTH.near)
-      this.kbps += Math.min(this.kbps * GROWTH.far, isNear ? nearKbps : Number.POSITIVE_INFINITY)
+    } else if (this.#wasLimiting && isQueueShort) {
+      this.#speedUp()
     }
 
     this.#wasLimiting = false
   }
 
-  #measured(roundTripMs: number, nowMs: number): void {
+  #recordRoundTrip(roundTripMs: number, nowMs: number): void {
     if (nowMs >= this.#periodEndsAtMs) {
-      this.#shortestMs = [this.#shortestMs[1], roundTripMs]
+      this.#previousShortestMs = this.#shortestMs
+      this.#shortestMs = roundTripMs
       this.#periodEndsAtMs = nowMs + BASE_PERIOD_MS
     }
 
-    this.#shortestMs[1] = Math.min(this.#shortestMs[1], roundTripMs)
+    this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
+
     const stepMs = Math.abs(roundTripMs - (this.#latest.at(-1)?.roundTripMs ?? roundTripMs))
     this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES
-    this.#latest = [...this.#latest, { sentAtMs: this.#probedAtMs, roundTripMs }].slice(
-      -FILTER_PROBES,
-    )
+
+    const probe = { sentAtMs: this.#probedAtMs, roundTripMs }
+    this.#latest = [...this.#latest, probe].slice(-FILTER_PROBES)
   }
 
   /**
@@ -157,23 +159,32 @@ export class Pacer {
    * That ratio gives the link's rate.
    */
   #bottleneckKbps(): number {
-    const [first, last] = [this.#latest[0], this.#latest.at(-1)] as [Probe, Probe]
-    const sentMs = last.sentAtMs - first.sentAtMs
-    return (
-      (this.kbps * sentMs) / (sentMs + Math.max(-sentMs / 2, last.roundTripMs - first.roundTripMs))
-    )
+    const first = this.#latest[0] as Probe
+    const last = this.#latest.at(-1) as Probe
+    const sentOverMs = last.sentAtMs - first.sentAtMs
+    const addedDelayMs = Math.max(-sentOverMs / 2, last.roundTripMs - first.roundTripMs)
+
+    return (this.kbps * sentOverMs) / (sentOverMs + addedDelayMs)
+  }
+
+  #speedUp(): void {
+    const ratio = this.kbps / (this.congested?.kbps ?? Number.POSITIVE_INFINITY)
+    const isNearCongestion = ratio > NEAR.from && ratio < NEAR.to
+
+    const fastStepKbps = this.kbps * GROWTH.far
+    const slowStepKbps = Math.max(STEP_KBPS_MIN, this.kbps * GROWTH.near)
+    this.kbps += isNearCongestion ? Math.min(fastStepKbps, slowStepKbps) : fastStepKbps
   }
 
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
     this.#latest = []
     this.congested = { kbps: bottleneckKbps, atMs: nowMs }
-    this.kbps = Math.max(
-      FLOOR_KBPS,
-      Math.min(this.kbps, bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))),
-    )
+
+    const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))
+    this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, drainingKbps))
   }
 
   get #baseMs(): number {
-    return Math.min(...this.#shortestMs)
+    return Math.min(this.#previousShortestMs, this.#shortestMs)
   }
 }

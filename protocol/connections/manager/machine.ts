@@ -73,7 +73,7 @@ export type ManagerEffect =
       readonly state: LinkState
     }
 
-interface Entry {
+interface PooledLink {
   readonly peer: string
   readonly holders: Set<string>
   /** An entry is `waiting` while the pool is full or its peer is in backoff. */
@@ -100,7 +100,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
   readonly #backoff = new Backoff()
   /** The links in the pool, oldest first. */
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, PooledLink>()
   #nowMs = 0
   #effects: ManagerEffect[] = []
 
@@ -144,7 +144,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   receive(input: ManagerInput, nowMs: number): readonly ManagerEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
-    this.#observe()
+    this.#checkLinks()
     this.#receive(input)
     this.#evict()
     this.#connect()
@@ -157,42 +157,49 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   #receive(input: ManagerInput): void {
-    if (input.kind === 'wake') {
+    switch (input.kind) {
+      case 'hold':
+        return this.#hold(input.holder, input.peer)
+
+      case 'release':
+        return this.#release(input)
+
+      case 'heldByPeer': {
+        const entry = this.#entries.get(input.peer)
+        if (entry !== undefined) {
+          entry.isHeldByPeer = input.isHeld
+        }
+      }
+    }
+  }
+
+  #hold(holder: string, peer: string): void {
+    const entry = this.#entries.get(peer) ?? this.#add(peer, 'waiting')
+    entry.holders.add(holder)
+
+    if (isOpen(entry.state)) {
+      this.#effects.push({ kind: 'state', holder, peer, state: 'up' })
+    }
+  }
+
+  #release({ holder, peer, avoid }: Extract<ManagerInput, { kind: 'release' }>): void {
+    const entry = this.#entries.get(peer)
+    entry?.holders.delete(holder)
+
+    if (avoid !== true) {
       return
     }
 
-    const { peer } = input
-    const entry = this.#entries.get(peer)
+    this.#backoff.avoid(peer, this.#nowMs)
 
-    if (input.kind === 'hold') {
-      const { holders, state } = entry ?? this.#add(peer, 'waiting')
-      holders.add(input.holder)
-
-      if (isOpen(state)) {
-        this.#effects.push({ kind: 'state', holder: input.holder, peer, state: 'up' })
-      }
-    } else if (input.kind === 'heldByPeer') {
-      if (entry !== undefined) {
-        entry.isHeldByPeer = input.isHeld
-      }
-    } else {
-      entry?.holders.delete(input.holder)
-
-      if (input.avoid !== true) {
-        return
-      }
-
-      this.#backoff.avoid(peer, this.#nowMs)
-
-      if (entry?.holders.size === 0 && !entry.isUsed) {
-        this.#close(entry)
-      }
+    if (entry?.holders.size === 0 && !entry.isUsed) {
+      this.#close(entry)
     }
   }
 
   // ---- fault detection --------------------------------------------------------------------------
 
-  #observe(): void {
+  #checkLinks(): void {
     const reports = new Map<string, LinkReport>()
     for (const report of this.#config.links()) {
       reports.set(report.peer, report)
@@ -202,11 +209,11 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
 
     for (const entry of this.#all) {
-      this.#check(entry, reports.get(entry.peer))
+      this.#checkLink(entry, reports.get(entry.peer))
     }
   }
 
-  #check(entry: Entry, report: LinkReport | undefined): void {
+  #checkLink(entry: PooledLink, report: LinkReport | undefined): void {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
 
@@ -215,10 +222,9 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     // If the application is using a link that has failed, the link stays open, and the host keeps
     // listing it although nothing arrives on it. Until the peer responds, we treat such a link as a
     // new connection attempt (invariant 4).
-    if (
-      report !== undefined &&
-      silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)
-    ) {
+    const silenceMaxMs = isOpen(entry.state) ? failMs : Math.min(failMs, suspectMs)
+
+    if (report !== undefined && silentMs < silenceMaxMs) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.receivedAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
@@ -235,7 +241,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  #fail(entry: Entry): void {
+  #fail(entry: PooledLink): void {
     if (entry.holders.size > 0) {
       this.#backoff.failed(entry.peer, this.#nowMs)
     }
@@ -251,7 +257,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * refuse a link. Connection attempts do not count towards the limit, because they may fail.
    */
   #evict(): void {
-    for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
+    for (let open = this.#countedLinks; open.length > this.linksMax; open = this.#countedLinks) {
       const entry = this.#leastUseful(open.filter(({ isUsed }) => !isUsed))
       if (entry === undefined) {
         return
@@ -265,25 +271,26 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * Links that nobody holds are evicted first. If all links are held, the feature that holds the
    * most links has to release one.
    */
-  #leastUseful(entries: readonly Entry[]): Entry | undefined {
+  #leastUseful(entries: readonly PooledLink[]): PooledLink | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
     if (unheld.length > 0) {
       return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
     }
 
-    const counts = new Map(
-      entries.flatMap(({ holders }) => [...holders]).map((one) => [one, this.#heldBy(one).length]),
-    )
-    for (const [holder, count] of [...counts].sort((a, b) => b[1] - a[1])) {
+    const allHolders = new Set(entries.flatMap(({ holders }) => [...holders]))
+    const largestFirst = [...allHolders]
+      .map((holder) => ({ holder, count: this.#heldBy(holder).length }))
+      .sort((a, b) => b.count - a.count)
+
+    for (const { holder, count } of largestFirst) {
       if (count <= this.#linksMin) {
         break
       }
 
-      const own = entries.filter(({ holders }) => holders.size === 1 && holders.has(holder))
-      const peer = this.#config.leastUseful(
-        holder,
-        own.map((entry) => entry.peer),
-      )
+      const exclusivePeers = entries
+        .filter(({ holders }) => holders.size === 1 && holders.has(holder))
+        .map((entry) => entry.peer)
+      const peer = this.#config.leastUseful(holder, exclusivePeers)
       if (peer !== undefined) {
         return this.#entries.get(peer)
       }
@@ -298,22 +305,21 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
         continue
       }
 
-      const begun = this.#all.filter(
+      const started = this.#all.filter(
         ({ state, holders, isUsed }) => state !== 'waiting' && (holders.size > 0 || isUsed),
       )
-      const connecting = begun.filter(
+      const connecting = started.filter(
         ({ state, holders }) => state === 'connecting' && holders.size > 0,
       )
       if (connecting.length >= CONNECTING_MAX) {
         return
       }
 
-      const isShort = (holder: string) =>
-        begun.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
-      if (
-        entry.holders.size === 0 ||
-        (begun.length >= this.linksMax && ![...entry.holders].some(isShort))
-      ) {
+      // Even in a full pool, each holder is guaranteed a minimum number of links.
+      const isBelowMinimum = (holder: string) =>
+        started.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
+      const mayOpen = started.length < this.linksMax || [...entry.holders].some(isBelowMinimum)
+      if (entry.holders.size === 0 || !mayOpen) {
         continue
       }
 
@@ -323,7 +329,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  #keepOrClose(entry: Entry): void {
+  #keepOrClose(entry: PooledLink): void {
     const { peer, state, isUsed, isHeldByPeer } = entry
     const isHeld = entry.holders.size > 0
     if (state === 'waiting' && !isHeld) {
@@ -339,15 +345,20 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
 
     entry.isAnnounced = isHeld
-    entry.idleSinceMs =
-      isHeld || isUsed || isHeldByPeer ? undefined : (entry.idleSinceMs ?? this.#nowMs)
 
-    if (this.#nowMs >= (entry.idleSinceMs ?? NEVER) + this.#config.settings.idleMs) {
+    if (isHeld || isUsed || isHeldByPeer) {
+      entry.idleSinceMs = undefined
+      return
+    }
+
+    entry.idleSinceMs ??= this.#nowMs
+
+    if (this.#nowMs >= entry.idleSinceMs + this.#config.settings.idleMs) {
       this.#close(entry)
     }
   }
 
-  #close(entry: Entry): void {
+  #close(entry: PooledLink): void {
     this.#entries.delete(entry.peer)
 
     if (!entry.isUsed) {
@@ -357,7 +368,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#notify(entry, 'failed')
   }
 
-  #dueAtMs({ peer, state, sinceMs, idleSinceMs = NEVER }: Entry): number {
+  #dueAtMs({ peer, state, sinceMs, idleSinceMs = NEVER }: PooledLink): number {
     const { connectTimeoutMs, suspectMs, failMs, idleMs } = this.#config.settings
     switch (state) {
       case 'waiting':
@@ -371,8 +382,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  #add(peer: string, state: Entry['state']): Entry {
-    const flags = { isUsed: false, isHeldByPeer: false, isAnnounced: false }
+  #add(peer: string, state: PooledLink['state']): PooledLink {
     const entry = {
       peer,
       holders: new Set<string>(),
@@ -380,24 +390,26 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       sinceMs: this.#nowMs,
       openedAtMs: NEVER,
       idleSinceMs: undefined,
-      ...flags,
+      isUsed: false,
+      isHeldByPeer: false,
+      isAnnounced: false,
     }
 
     this.#entries.set(peer, entry)
     return entry
   }
 
-  #notify({ peer, holders }: Entry, state: LinkState): void {
+  #notify({ peer, holders }: PooledLink, state: LinkState): void {
     for (const holder of holders) {
       this.#effects.push({ kind: 'state', holder, peer, state })
     }
   }
 
-  #heldBy(holder: string): readonly Entry[] {
+  #heldBy(holder: string): readonly PooledLink[] {
     return this.#all.filter(({ holders }) => holders.has(holder))
   }
 
-  get #all(): readonly Entry[] {
+  get #all(): readonly PooledLink[] {
     return [...this.#entries.values()]
   }
 
@@ -405,8 +417,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * The open links that count towards the limit. An incoming link counts only once it is held or
    * used, or once features have had `ANSWER_WAIT_MS` to claim it.
    */
-  get #counted(): readonly Entry[] {
-    const isKnown = ({ holders, isUsed, openedAtMs }: Entry) =>
+  get #countedLinks(): readonly PooledLink[] {
+    const isKnown = ({ holders, isUsed, openedAtMs }: PooledLink) =>
       holders.size > 0 || isUsed || this.#nowMs >= openedAtMs + ANSWER_WAIT_MS
     return this.#all.filter((entry) => isOpen(entry.state) && isKnown(entry))
   }
@@ -417,4 +429,4 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 }
 
-const isOpen = (state: Entry['state']) => state === 'up' || state === 'suspected'
+const isOpen = (state: PooledLink['state']) => state === 'up' || state === 'suspected'

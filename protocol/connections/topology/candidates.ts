@@ -7,9 +7,9 @@ import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMs, KM_PER_MS } from './coordinates.ts'
-import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'
+import { type Candidate, computeScore, lowest, type Neighbour } from './neighbour.ts'
 import type { Group, Slots } from './slots.ts'
-import type { Member, Slot, TopologyConfig } from './types.ts'
+import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
 
 /**
  * A neighbour that was chosen for low latency is replaced if another peer's score is higher by this
@@ -38,18 +38,18 @@ export class Candidates {
    */
   pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
     if (this.isEdgeOffline) {
-      return slot === 'super' ? undefined : this.#introduced(nowMs)
+      return slot === 'super' ? undefined : this.#pickIntroduced(nowMs)
     }
 
     const { random } = this.#config
-    const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
+    const freeIn = (group: Group | undefined) => this.#freeCandidates(group, slot, nowMs, leaving)
 
     if (this.isNear(slot)) {
-      const free = from(this.#slots.home)
+      const free = freeIn(this.#slots.home)
       return this.#nearest(this.#missingHubs(free)) ?? this.#nearest(free)
     }
 
-    return pickOne(from(this.temporary), random) ?? pickOne(from(this.#slots.home), random)
+    return pickOne(freeIn(this.temporary), random) ?? pickOne(freeIn(this.#slots.home), random)
   }
 
   isNear(slot: Slot): boolean {
@@ -69,7 +69,8 @@ export class Candidates {
       return undefined
     }
 
-    return this.#nearest(this.#missingHubs(this.#free(this.#slots.home, 'near', nowMs, neighbour)))
+    const free = this.#freeCandidates(this.#slots.home, 'near', nowMs, neighbour)
+    return this.#nearest(this.#missingHubs(free))
   }
 
   /**
@@ -77,19 +78,19 @@ export class Candidates {
    * cluster, and from a hub to the hubs of nearby clusters. A measured round trip may be twice the
    * diameter because estimates are inexact. Beyond that, the coordinate was wrong or a lie.
    */
-  isClusterLink(from: Member, to: Member, roundTripMs: number | undefined): boolean {
+  isClusterLink(from: OverlayMember, to: OverlayMember, roundTripMs: number | undefined): boolean {
     const slots = this.#slots
     const { interClusterMs, clusterDiameterMs } = this.#config.settings
-    const own = slots.clusters?.get(from.peer)
-    if (
-      own === undefined ||
-      roundTripMs === undefined ||
-      slots.roleIn(slots.home, to.peer) !== 'hub'
-    ) {
+    const cluster = slots.clusters?.get(from.peer)
+    if (cluster === undefined || roundTripMs === undefined) {
       return false
     }
 
-    const isInside = own === slots.clusters?.get(to.peer)
+    if (slots.roleIn(slots.home, to.peer) !== 'hub') {
+      return false
+    }
+
+    const isInside = cluster === slots.clusters?.get(to.peer)
     if (slots.roleIn(slots.home, from.peer) === 'hub') {
       return !isInside && roundTripMs <= interClusterMs
     }
@@ -110,15 +111,13 @@ export class Candidates {
       ),
     )
 
-    const expected = ({ member }: Candidate) =>
-      scoreOf(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
-    const best = lowest(
-      this.#free(this.#slots.home, 'near', nowMs, neighbour),
-      (each) => -expected(each),
-    )
-    const needed = neighbour.score(nowMs) * (1 + BETTER_BY)
+    const expectedScore = ({ member }: Candidate) =>
+      computeScore(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
+    const free = this.#freeCandidates(this.#slots.home, 'near', nowMs, neighbour)
+    const best = lowest(free, (candidate) => -expectedScore(candidate))
+    const requiredScore = neighbour.score(nowMs) * (1 + BETTER_BY)
 
-    return best !== undefined && expected(best) >= needed ? best : undefined
+    return best !== undefined && expectedScore(best) >= requiredScore ? best : undefined
   }
 
   /**
@@ -126,33 +125,42 @@ export class Candidates {
    * neighbour that introduced it. The per-network limit then keeps one neighbour from filling all
    * our slots with the peers that it introduces.
    */
-  introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
+  introducedBy(
+    through: string | undefined,
+    peer: string,
+    nowMs: number,
+  ): OverlayMember | undefined {
     const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
     if (introducer?.state !== 'joined') {
       return undefined
     }
 
-    const unknown = {
+    const known = this.#slots.home.members.find((member) => member.peer === peer)
+    if (known !== undefined) {
+      return known
+    }
+
+    return {
+      peer,
+      network: introducer.member.network,
       cell: 0,
       joinedAtMs: nowMs,
       isRelayPeer: true,
       isReachable: false,
       isServer: false,
     }
-
-    const known = this.#slots.home.members.find((member) => member.peer === peer)
-    return known ?? { peer, network: introducer.member.network, ...unknown }
   }
 
   /**
    * Picks an introduced peer, preferring those introduced by the neighbour with the highest score.
    */
-  #introduced(nowMs: number): Candidate | undefined {
-    const score = (neighbour: Neighbour) => neighbour.score(nowMs)
-    for (const { member: introducer } of this.#slots.joined.sort((a, b) => score(b) - score(a))) {
+  #pickIntroduced(nowMs: number): Candidate | undefined {
+    const bestFirst = this.#slots.joined.sort((a, b) => b.score(nowMs) - a.score(nowMs))
+
+    for (const { member: introducer } of bestFirst) {
       const through = introducer.peer
       const free = (this.introductions.get(through) ?? [])
-        .map((peer) => this.introducedBy(through, peer, nowMs) as Member)
+        .map((peer) => this.introducedBy(through, peer, nowMs) as OverlayMember)
         .filter((member) => this.#isFree(member, nowMs))
       const member = pickOne(free, this.#config.random)
       if (member !== undefined) {
@@ -163,11 +171,21 @@ export class Candidates {
     return undefined
   }
 
-  #free(group: Group | undefined, slot: Slot, nowMs: number, leaving?: Neighbour): Candidate[] {
+  #freeCandidates(
+    group: Group | undefined,
+    slot: Slot,
+    nowMs: number,
+    leaving?: Neighbour,
+  ): Candidate[] {
+    if (group === undefined) {
+      return []
+    }
+
     const free: Candidate[] = []
-    for (const member of group?.members ?? []) {
-      const role = this.#slots.roleIn(group as Group, member.peer)
-      if ((role === 'super') === (slot === 'super') && this.#isFree(member, nowMs, leaving)) {
+    for (const member of group.members) {
+      const role = this.#slots.roleIn(group, member.peer)
+      const suitsSlot = (role === 'super') === (slot === 'super')
+      if (suitsSlot && this.#isFree(member, nowMs, leaving)) {
         free.push({ member, role })
       }
     }
@@ -175,7 +193,7 @@ export class Candidates {
     return free
   }
 
-  #isFree(member: Member, nowMs: number, leaving?: Neighbour): boolean {
+  #isFree(member: OverlayMember, nowMs: number, leaving?: Neighbour): boolean {
     const slots = this.#slots
     if (member.peer === slots.self.peer || slots.taken.has(member.peer)) {
       return false
@@ -196,14 +214,14 @@ export class Candidates {
     const { self, clusters } = this.#slots
     const isWanted = ({ member, role }: Candidate, roundTripMs = this.#distanceMs(member)) =>
       clusters === undefined ? role === 'hub' : this.isClusterLink(self, member, roundTripMs)
-    if (
-      this.#slots.count((other) => isWanted(other, other.roundTripMs)) >=
-      this.#config.settings.hubLinks
-    ) {
+
+    const hubLinks = this.#slots.count((other) => isWanted(other, other.roundTripMs))
+    if (hubLinks >= this.#config.settings.hubLinks) {
       return []
     }
 
-    return free.filter((each) => each.member.placement?.loadPercent !== 100 && isWanted(each))
+    const isFull = ({ member }: Candidate) => member.placement?.loadPercent === 100
+    return free.filter((candidate) => !isFull(candidate) && isWanted(candidate))
   }
 
   /**
@@ -214,7 +232,7 @@ export class Candidates {
     return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
 
-  #distanceMs({ cell, placement }: Member): number {
+  #distanceMs({ cell, placement }: OverlayMember): number {
     const own = this.#slots.self.placement
     if (own !== undefined && placement !== undefined) {
       return estimateMs(own.coordinate, placement.coordinate)

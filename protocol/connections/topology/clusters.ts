@@ -13,7 +13,7 @@ import { clusterByRoundTrip } from '../clustering.ts'
 import type { Placement } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { estimateMs } from './coordinates.ts'
-import type { Member } from './types.ts'
+import type { OverlayMember } from './types.ts'
 
 /**
  * Only the oldest members up to this number are clustered, because the work grows with the cube.
@@ -21,13 +21,13 @@ import type { Member } from './types.ts'
  */
 const CLUSTERED_MAX = 160
 
-export type Placed = Member & { readonly placement: Placement }
+export type PlacedMember = OverlayMember & { readonly placement: Placement }
 
 export interface Cluster {
-  readonly members: readonly Placed[]
+  readonly members: readonly PlacedMember[]
   /** The members that may be hubs, in the order in which they are promoted. */
-  readonly candidates: readonly Placed[]
-  readonly hubs: readonly Placed[]
+  readonly candidates: readonly PlacedMember[]
+  readonly hubs: readonly PlacedMember[]
   /** The mean load of the hubs. */
   readonly loadPercent: number
 }
@@ -37,31 +37,29 @@ export interface Cluster {
  * hubs, best first. Members that are too far from the others to form a cluster of `clusterSizeMin`
  * belong to none.
  */
-export function clustersOf(
-  all: readonly Member[],
+export function findClusters(
+  all: readonly OverlayMember[],
   ranked: readonly string[],
   { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax }: ConnectionSettings,
 ): ReadonlyMap<string, Cluster> {
   // Sorting makes all members break ties in the same way, whatever the order of their rosters.
   const placed = all
-    .filter((member): member is Placed => member.placement !== undefined)
-    .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
-  const between = (a: Placed, b: Placed) =>
+    .filter((member): member is PlacedMember => member.placement !== undefined)
+    .sort(byJoinTime)
+    .slice(0, CLUSTERED_MAX)
+  const distanceMs = (a: PlacedMember, b: PlacedMember) =>
     estimateMs(a.placement.coordinate, b.placement.coordinate)
-  const clusters = new Map<string, Cluster>()
 
-  for (const members of clusterByRoundTrip(
-    placed.slice(0, CLUSTERED_MAX),
-    between,
-    clusterDiameterMs,
-  )) {
+  const clusters = new Map<string, Cluster>()
+  for (const members of clusterByRoundTrip(placed, distanceMs, clusterDiameterMs)) {
     if (members.length < clusterSizeMin) {
       continue
     }
 
+    const candidatesMax = Math.max(hubsMin, Math.min(hubsMax, members.length / 2))
     const candidates = ranked
       .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
-      .slice(0, Math.max(hubsMin, Math.min(hubsMax, members.length / 2)))
+      .slice(0, candidatesMax)
     const hubs = candidates.filter(({ placement }, rank) => rank < hubsMin || placement.isHub)
     const loadPercent = hubs.reduce(
       (sum, { placement }) => sum + placement.loadPercent / hubs.length,
@@ -75,6 +73,11 @@ export function clustersOf(
   }
 
   return clusters
+}
+
+/** Sorts the oldest members first, and breaks ties by their keys. */
+export function byJoinTime(a: OverlayMember, b: OverlayMember): number {
+  return a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1)
 }
 
 /**

@@ -31,12 +31,16 @@ const HALF_WEIGHT_MS = 50
  * unknown.
  */
 export function coordinateAt(cell: number): Coordinate {
-  const along = (latitude: number, longitude: number) =>
-    (Math.cos(distanceKm(cell, cellOf(latitude, longitude)) / EARTH_RADIUS_KM) * EARTH_RADIUS_KM) /
-    KM_PER_MS
-  return { x: along(0, 0), y: along(0, 90), z: along(90, 0), height: INITIAL_HEIGHT_MS }
+  // Projects the location onto the axis that leaves the globe at the given point.
+  const project = (latitude: number, longitude: number) => {
+    const angle = distanceKm(cell, cellOf(latitude, longitude)) / EARTH_RADIUS_KM
+    return (Math.cos(angle) * EARTH_RADIUS_KM) / KM_PER_MS
+  }
+
+  return { x: project(0, 0), y: project(0, 90), z: project(90, 0), height: INITIAL_HEIGHT_MS }
 }
 
+/** Estimates the round-trip time between the peers at two coordinates. */
 export function estimateMs(a: Coordinate, b: Coordinate): number {
   return Math.sqrt((a.x - b.x) ** 2 + (a.y - b.y) ** 2 + (a.z - b.z) ** 2) + a.height + b.height
 }

@@ -20,7 +20,7 @@ import { type Candidate, lowest, Neighbour } from './neighbour.ts'
 import { Group, Slots } from './slots.ts'
 import type {
   Conduct,
-  Member,
+  OverlayMember,
   Role,
   Shape,
   Slot,
@@ -74,7 +74,7 @@ export class ShapeChoice {
   }
 
   update(size: number, isStable: boolean, nowMs: number): void {
-    const next = this.#fitting(size, isStable)
+    const next = this.#fittingShape(size, isStable)
     if (next === this.shape) {
       this.#changeAtMs = undefined
       return
@@ -90,17 +90,22 @@ export class ShapeChoice {
     this.#changeAtMs = undefined
   }
 
-  #fitting(size: number, isStable: boolean): Shape {
-    const reaches = (threshold: number, isAbove: boolean) =>
-      isAbove ? size > threshold * SHRINK_AT : size >= threshold
-    const isLarge = this.shape === 'star' || this.shape === 'random'
-    if (reaches(LARGE_FROM, isLarge)) {
+  #fittingShape(size: number, isStable: boolean): Shape {
+    const reaches = (threshold: number, wasAbove: boolean) =>
+      wasAbove ? size > threshold * SHRINK_AT : size >= threshold
+
+    const wasLarge = this.shape === 'star' || this.shape === 'random'
+    if (reaches(LARGE_FROM, wasLarge)) {
       return isStable ? 'star' : 'random'
     }
 
-    return reaches(REGULAR_FROM, isLarge || this.shape === 'regular') ? 'regular' : 'complete'
+    const wasAtLeastRegular = wasLarge || this.shape === 'regular'
+    return reaches(REGULAR_FROM, wasAtLeastRegular) ? 'regular' : 'complete'
   }
 }
+
+type MessageInput = Extract<TopologyInput, { kind: 'message' }>
+type Graft = Extract<TopologyMessage, { kind: 'graft' }>
 
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
@@ -159,7 +164,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     for (const neighbour of this.#slots.taken.values()) {
-      atMs = Math.min(atMs, this.#deadlineOf(neighbour))
+      atMs = Math.min(atMs, this.#deadlineMs(neighbour))
     }
 
     return atMs === NEVER ? undefined : atMs
@@ -177,7 +182,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#receive(input)
 
     if (input.kind !== 'conduct') {
-      this.#settle()
+      this.#fillSlots()
     }
 
     return this.#effects
@@ -216,18 +221,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
       case 'wake':
         for (const neighbour of [...this.#slots.taken.values()]) {
-          if (this.#nowMs >= this.#deadlineOf(neighbour)) {
+          if (this.#nowMs >= this.#deadlineMs(neighbour)) {
             this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
           }
         }
 
         if (this.#nowMs >= this.#discoverAtMs) {
-          this.#round()
+          this.#runRound()
         }
     }
   }
 
-  #groupChanged(group: 'home' | 'temporary', members: readonly Member[]): void {
+  #groupChanged(group: 'home' | 'temporary', members: readonly OverlayMember[]): void {
     if (group === 'home') {
       this.#slots.home = Group.of(members)
     } else {
@@ -242,7 +247,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     if (state === 'failed') {
-      return this.#drop(neighbour, 'retry', false)
+      return this.#drop(neighbour, 'retry', { sendsPrune: false })
     }
 
     neighbour.roundTripMs = roundTripMs ?? neighbour.roundTripMs
@@ -270,15 +275,16 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
     }
 
-    if (++neighbour.forged < FORGED_MAX) {
+    neighbour.forged++
+    if (neighbour.forged < FORGED_MAX) {
       return
     }
 
     this.#drop(neighbour, 'avoid')
-    this.#settle()
+    this.#fillSlots()
   }
 
-  #deadlineOf({ state, sinceMs, failingSinceMs }: Neighbour): number {
+  #deadlineMs({ state, sinceMs, failingSinceMs }: Neighbour): number {
     if (state === 'joined') {
       return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
     }
@@ -288,41 +294,28 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- messages ---------------------------------------------------------------------------------
 
-  #onMessage({
-    peer,
-    message,
-    member,
-    through,
-  }: Extract<TopologyInput, { kind: 'message' }>): void {
+  #onMessage(input: MessageInput): void {
+    const { peer, message } = input
     const neighbour = this.#slots.taken.get(peer)
-    switch (message.kind) {
-      case 'graft': {
-        const sender = member ?? this.#candidates.introducedBy(through, peer, this.#nowMs)
-        const accepted =
-          neighbour ?? (sender && this.#admit(sender, message.slot, message.isUnderconnected))
-        this.#send(peer, { kind: accepted === undefined ? 'prune' : 'accept' })
 
-        return accepted && this.#join(accepted)
-      }
+    switch (message.kind) {
+      case 'graft':
+        return this.#answerGraft(peer, neighbour ?? this.#admit(input, message))
 
       case 'accept':
         return neighbour === undefined ? this.#send(peer, { kind: 'prune' }) : this.#join(neighbour)
 
       case 'prune':
-        return neighbour && this.#pruned(neighbour)
-
-      case 'requestPeers': {
-        if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) {
-          return
+        if (neighbour !== undefined) {
+          this.#pruned(neighbour)
         }
+        return
 
-        const others = this.#slots.joined.filter(
-          (other) => other !== neighbour && other.member.isRelayPeer,
-        )
-        const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
-
-        return this.#send(peer, { kind: 'introduce', peers })
-      }
+      case 'requestPeers':
+        if (neighbour?.state === 'joined' && this.#slots.self.isRelayPeer) {
+          this.#introduceNeighbours(neighbour)
+        }
+        return
 
       case 'coordinate':
         if (neighbour !== undefined) {
@@ -344,15 +337,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #pruned(neighbour: Neighbour): void {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
-    this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', false)
+    this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', { sendsPrune: false })
 
     if (isBrief && !hasMisbehaved) {
       this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
     }
   }
 
-  #admit(member: Member, slot: Slot, isUnderconnected: boolean): Neighbour | undefined {
-    if (this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) {
+  /** Gives the sender of a `graft` a slot. Returns undefined if the sender is refused. */
+  #admit(sender: MessageInput, { slot, isUnderconnected }: Graft): Neighbour | undefined {
+    const member =
+      sender.member ?? this.#candidates.introducedBy(sender.through, sender.peer, this.#nowMs)
+    if (member === undefined || this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) {
       return undefined
     }
 
@@ -360,11 +356,23 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return undefined
     }
 
-    return this.#hold(
-      { member, role: this.#slots.roleIn(this.#slots.home, member.peer) },
-      slot,
-      false,
-    )
+    const role = this.#slots.roleIn(this.#slots.home, member.peer)
+    return this.#hold({ member, role }, slot, { isChosen: false })
+  }
+
+  #answerGraft(peer: string, admitted: Neighbour | undefined): void {
+    if (admitted === undefined) {
+      return this.#send(peer, { kind: 'prune' })
+    }
+
+    this.#send(peer, { kind: 'accept' })
+    this.#join(admitted)
+  }
+
+  #introduceNeighbours(to: Neighbour): void {
+    const others = this.#slots.joined.filter((other) => other !== to && other.member.isRelayPeer)
+    const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
+    this.#send(to.member.peer, { kind: 'introduce', peers })
   }
 
   #join(neighbour: Neighbour): void {
@@ -385,7 +393,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- filling slots ----------------------------------------------------------------------------
 
-  #settle(): void {
+  #fillSlots(): void {
     if (this.#size === undefined) {
       return
     }
@@ -432,11 +440,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * sending them after a few refusals.
    */
   get #mayGraft(): boolean {
-    return (
-      this.#refusals < REFUSALS_MAX ||
-      this.#slots.isUnderconnected ||
-      this.#slots.shape === 'complete'
-    )
+    const slots = this.#slots
+    return this.#refusals < REFUSALS_MAX || slots.isUnderconnected || slots.shape === 'complete'
   }
 
   #fill(slot: Slot, leaving?: Neighbour): boolean {
@@ -450,19 +455,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const candidate = this.#candidates.pick(slot, this.#nowMs, leaving)
     if (candidate === undefined) {
       this.#requestPeers(slot)
-    } else {
-      this.#hold(candidate, slot, true).replaces = leaving?.member.peer
+      return false
     }
 
-    return candidate !== undefined
+    const neighbour = this.#hold(candidate, slot, { isChosen: true })
+    neighbour.replaces = leaving?.member.peer
+    return true
   }
 
+  /** While the edge is unreachable, asks our neighbours to introduce us to theirs. */
   #requestPeers(slot: Slot): void {
-    if (
-      !this.#candidates.isEdgeOffline ||
-      slot === 'super' ||
-      this.#nowMs < this.#nextPeerRequestAtMs
-    ) {
+    const isTooSoon = this.#nowMs < this.#nextPeerRequestAtMs
+    if (!this.#candidates.isEdgeOffline || slot === 'super' || isTooSoon) {
       return
     }
 
@@ -489,12 +493,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #joinTemporary(): void {
     const isOnlyGroup =
       this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
-    if (
-      isOnlyGroup ||
-      this.#candidates.isEdgeOffline ||
-      this.#rosterDeadlineMs !== undefined ||
-      !this.#mayJoinTemporary
-    ) {
+    const hasAlreadyJoined = this.#rosterDeadlineMs !== undefined || !this.#mayJoinTemporary
+    if (isOnlyGroup || this.#candidates.isEdgeOffline || hasAlreadyJoined) {
       return
     }
 
@@ -526,18 +526,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#rotateAtMs = startMs + ROTATE_MS
   }
 
-  #round(): void {
+  #runRound(): void {
     this.#discoverAtMs = this.#nowMs + DISCOVER_MS
     this.#refusals = 0
     this.#mayJoinTemporary = true
 
     for (const neighbour of this.#slots.joined) {
       neighbour.roundTripMs =
-        this.#config.roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
+        this.#config.getRoundTripMs?.(neighbour.member.peer) ?? neighbour.roundTripMs
     }
 
     if (!this.#candidates.isEdgeOffline) {
-      this.#place()
+      this.#updatePlacement()
     }
 
     if (this.#nowMs >= this.#optimiseAtMs) {
@@ -560,13 +560,16 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * Refines this peer's coordinate, decides whether it is a hub, and publishes its placement if
    * that has changed noticeably.
    */
-  #place(): void {
+  #updatePlacement(): void {
     const { settings, random } = this.#config
     const { self, joined, cluster } = this.#slots
     const before = self.placement
 
     if (settings.clusters === 'off') {
-      before && this.#effects.push({ kind: 'place', placement: undefined })
+      if (before !== undefined) {
+        this.#effects.push({ kind: 'place', placement: undefined })
+      }
+
       return
     }
 
@@ -600,6 +603,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #optimise(): void {
     const slots = this.#slots
+
+    // Bring each neighbour's roster entry up to date.
     for (const member of slots.home.members) {
       const neighbour = slots.taken.get(member.peer)
       if (neighbour !== undefined) {
@@ -611,39 +616,52 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       neighbour.decay()
     }
 
-    for (
-      let extra = slots.surplus(this.#nowMs);
-      extra !== undefined;
-      extra = slots.surplus(this.#nowMs)
-    ) {
-      this.#drop(extra, 'retry')
+    let surplus = slots.surplus(this.#nowMs)
+    while (surplus !== undefined) {
+      this.#drop(surplus, 'retry')
+      surplus = slots.surplus(this.#nowMs)
     }
 
-    if (this.#candidates.isEdgeOffline) {
+    if (!this.#candidates.isEdgeOffline) {
+      this.#replaceWorstNearLink()
+    }
+  }
+
+  /** Replaces the worst near neighbour once two consecutive rounds have found a better one. */
+  #replaceWorstNearLink(): void {
+    const { self, joined } = this.#slots
+    const candidates = this.#candidates
+
+    const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
+      slot === 'near' &&
+      member.isRelayPeer &&
+      !candidates.isClusterLink(self, member, roundTripMs) &&
+      !candidates.isClusterLink(member, self, roundTripMs)
+    const worst = lowest(joined.filter(isReplaceable), (neighbour) => neighbour.score(this.#nowMs))
+
+    const outscoredLastRound = this.#outscored
+    this.#outscored = undefined
+    if (worst === undefined) {
       return
     }
 
-    const isKept = ({ member, roundTripMs }: Neighbour) =>
-      this.#candidates.isClusterLink(slots.self, member, roundTripMs) ||
-      this.#candidates.isClusterLink(member, slots.self, roundTripMs)
-    const near = slots.joined.filter(
-      (each) => each.slot === 'near' && each.member.isRelayPeer && !isKept(each),
-    )
-    const worst = lowest(near, (neighbour) => neighbour.score(this.#nowMs))
     const better =
-      worst &&
-      (this.#candidates.hubInsteadOf(worst, this.#nowMs) ??
-        this.#candidates.betterThan(worst, this.#nowMs))
-    if (better !== undefined && worst === this.#outscored) {
-      this.#hold(better, 'near', true).replaces = worst?.member.peer
+      candidates.hubInsteadOf(worst, this.#nowMs) ?? candidates.betterThan(worst, this.#nowMs)
+    if (better === undefined) {
+      return
     }
 
-    this.#outscored = better && worst !== this.#outscored ? worst : undefined
+    if (worst === outscoredLastRound) {
+      const replacement = this.#hold(better, 'near', { isChosen: true })
+      replacement.replaces = worst.member.peer
+    } else {
+      this.#outscored = worst
+    }
   }
 
   // ---- effects ----------------------------------------------------------------------------------
 
-  #hold(candidate: Candidate, slot: Slot, isChosen: boolean): Neighbour {
+  #hold(candidate: Candidate, slot: Slot, { isChosen }: { isChosen: boolean }): Neighbour {
     const neighbour = new Neighbour(candidate, slot, isChosen, this.#nowMs)
     const { peer } = candidate.member
     this.#slots.taken.set(peer, neighbour)
@@ -652,7 +670,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return neighbour
   }
 
-  #drop({ member: { peer }, state }: Neighbour, then: 'retry' | 'avoid', sendsPrune = true): void {
+  #drop(
+    { member: { peer }, state }: Neighbour,
+    then: 'retry' | 'avoid',
+    { sendsPrune = true } = {},
+  ): void {
     this.#slots.taken.delete(peer)
     this.#candidates.introductions.delete(peer)
 

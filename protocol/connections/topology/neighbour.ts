@@ -3,7 +3,7 @@
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
 import { DELIVERY_RATIO_MIN, SCORE_ROUND_TRIP_MS } from '../limits.ts'
-import type { Member, Role, Slot } from './types.ts'
+import type { OverlayMember, Role, Slot } from './types.ts'
 
 /** The weights of latency, age and delivery ratio in a neighbour's score. */
 const ROUND_TRIP_POINTS = 50
@@ -13,14 +13,14 @@ const DELIVERY_POINTS = 20
 const SCORE_AGE_MS = HOUR_MS
 
 export interface Candidate {
-  readonly member: Member
+  readonly member: OverlayMember
   readonly role: Role
   /** The neighbour that introduced this candidate. */
   readonly through?: string | undefined
 }
 
 export class Neighbour {
-  member: Member
+  member: OverlayMember
   readonly role: Role
   readonly slot: Slot
   /** True if we initiated the link, and false if the peer did. */
@@ -79,11 +79,11 @@ export class Neighbour {
 
   score(nowMs: number): number {
     const roundTripMs = this.roundTripMs ?? SCORE_ROUND_TRIP_MS
-    return scoreOf(roundTripMs, nowMs - this.member.joinedAtMs, this.deliveryRatio)
+    return computeScore(roundTripMs, nowMs - this.member.joinedAtMs, this.deliveryRatio)
   }
 }
 
-export function scoreOf(roundTripMs: number, ageMs: number, deliveryRatio: number): number {
+export function computeScore(roundTripMs: number, ageMs: number, deliveryRatio: number): number {
   return (
     ROUND_TRIP_POINTS * (1 - Math.min(1, roundTripMs / SCORE_ROUND_TRIP_MS)) +
     AGE_POINTS * Math.min(1, Math.max(0, ageMs) / SCORE_AGE_MS) +
@@ -100,13 +100,13 @@ export function lowest<Item>(
   let min = Number.POSITIVE_INFINITY
 
   for (const item of items) {
-    const own = value(item)
-    if (own >= min) {
+    const itemValue = value(item)
+    if (itemValue >= min) {
       continue
     }
 
     best = item
-    min = own
+    min = itemValue
   }
 
   return best

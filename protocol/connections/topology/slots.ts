@@ -2,12 +2,12 @@
 // fill them, and who is pruned first.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
-import { endpointOf } from '../frames.ts'
+import { parseEndpointKey } from '../frames.ts'
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
-import { type Cluster, clustersOf } from './clusters.ts'
+import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
 import { lowest, type Neighbour } from './neighbour.ts'
-import type { Member, Role, Shape, Slot } from './types.ts'
+import type { OverlayMember, Role, Shape, Slot } from './types.ts'
 
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14
@@ -44,36 +44,36 @@ const STABLE_AGE_MS = 10 * MINUTE_MS
  * Machines that share a roster also share its `Group`, which saves most of the sorting in large
  * simulations.
  */
-const groups = new WeakMap<readonly Member[], Group>()
+const groups = new WeakMap<readonly OverlayMember[], Group>()
 
 /** Derives the roles, number of networks and stability of a group from its roster. */
 export class Group {
-  readonly members: readonly Member[]
+  readonly members: readonly OverlayMember[]
   readonly networks: number
   /** The members that can become supernodes or hubs, oldest first. */
-  readonly #eligible: readonly Member[]
+  readonly #eligible: readonly OverlayMember[]
   #ranking:
     | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
     | undefined
   #clustering: { readonly key: string; readonly clusters: ReadonlyMap<string, Cluster> } | undefined
 
-  private constructor(members: readonly Member[]) {
+  private constructor(members: readonly OverlayMember[]) {
     this.members = members
     this.networks = new Set(members.map(({ network }) => network)).size
     this.#eligible = members
       .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
-      .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
+      .sort(byJoinTime)
   }
 
-  static of(members: readonly Member[]): Group {
+  static of(members: readonly OverlayMember[]): Group {
     const group = groups.get(members) ?? new Group(members)
     groups.set(members, group)
     return group
   }
 
   roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
-    const fraction =
-      (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
+    const rank = this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY
+    const fraction = rank / this.members.length
     if (fraction < SUPER_FRACTION) {
       return 'super'
     }
@@ -92,21 +92,22 @@ export class Group {
       const ranked = [...this.#ranks(supernodes).keys()].filter(
         (peer) => !isStar || this.roleOf(peer, settings) !== 'super',
       )
-      this.#clustering = { key, clusters: clustersOf(this.members, ranked, settings) }
+      this.#clustering = { key, clusters: findClusters(this.members, ranked, settings) }
     }
 
     return this.#clustering.clusters
   }
 
   isStable(nowMs: number): boolean {
-    const last = this.#eligible[Math.max(0, Math.ceil(this.members.length * STABLE_FRACTION) - 1)]
-    return last !== undefined && nowMs - last.joinedAtMs >= STABLE_AGE_MS
+    const requiredCount = Math.max(1, Math.ceil(this.members.length * STABLE_FRACTION))
+    const youngest = this.#eligible[requiredCount - 1]
+    return youngest !== undefined && nowMs - youngest.joinedAtMs >= STABLE_AGE_MS
   }
 
   #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
     if (this.#ranking?.supernodes !== supernodes) {
       const listed = new Set(supernodes)
-      const order = ({ peer }: Member) => (listed.has(endpointOf(peer).id) ? 0 : 1)
+      const order = ({ peer }: OverlayMember) => (listed.has(parseEndpointKey(peer).id) ? 0 : 1)
       const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
       this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
     }
@@ -115,13 +116,13 @@ export class Group {
   }
 }
 
-const NO_MEMBERS: readonly Member[] = []
+const NO_MEMBERS: readonly OverlayMember[] = []
 
 export class Slots {
   readonly #settings: ConnectionSettings
   /** The occupied slots, keyed by peer. This includes peers that have not accepted yet. */
   readonly taken = new Map<string, Neighbour>()
-  self: Member
+  self: OverlayMember
   shape: Shape = 'complete'
   home = Group.of(NO_MEMBERS)
   /**
@@ -129,7 +130,7 @@ export class Slots {
    */
   clusters: ReadonlyMap<string, Cluster> | undefined
 
-  constructor(self: Member, settings: ConnectionSettings) {
+  constructor(self: OverlayMember, settings: ConnectionSettings) {
     this.self = self
     this.#settings = settings
   }
@@ -181,7 +182,9 @@ export class Slots {
 
   get isUnderconnected(): boolean {
     const { degreeLow, linksMin, serverLinksMin } = this.#settings
-    const min = this.self.isServer ? serverLinksMin : this.self.isRelayPeer ? degreeLow : linksMin
+    const browserMin = this.self.isRelayPeer ? degreeLow : linksMin
+    const min = this.self.isServer ? serverLinksMin : browserMin
+
     return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < min
   }
 
@@ -200,7 +203,7 @@ export class Slots {
       return true
     }
 
-    if (!this.#hasCapacity(true)) {
+    if (!this.#hasCapacity({ isRelayPeer: true })) {
       return false
     }
 
@@ -213,7 +216,8 @@ export class Slots {
       return false
     }
 
-    const half = slot === 'near' ? Math.floor(this.#degree / 2) : Math.ceil(this.#degree / 2)
+    const half =
+      slot === 'near' ? Math.floor(this.#targetDegree / 2) : Math.ceil(this.#targetDegree / 2)
     return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
   }
 
@@ -221,7 +225,7 @@ export class Slots {
    * Returns true if a link to the member would respect the rules for light peers and the
    * per-network limit.
    */
-  fits(member: Member, leaving?: Neighbour): boolean {
+  fits(member: OverlayMember, leaving?: Neighbour): boolean {
     if (this.shape === 'complete') {
       return true
     }
@@ -234,8 +238,8 @@ export class Slots {
     return same < this.#perNetworkMax
   }
 
-  admits(member: Member, slot: Slot, isUnderconnected: boolean): boolean {
-    if (!this.fits(member) || !this.#hasCapacity(member.isRelayPeer)) {
+  admits(member: OverlayMember, slot: Slot, isUnderconnected: boolean): boolean {
+    if (!this.fits(member) || !this.#hasCapacity(member)) {
       return false
     }
 
@@ -243,7 +247,7 @@ export class Slots {
       return true
     }
 
-    return slot === 'super' ? this.role === 'super' : this.count(isInMesh) < this.#high
+    return slot === 'super' ? this.role === 'super' : this.count(isInMesh) < this.#meshLinksMax
   }
 
   /**
@@ -261,7 +265,7 @@ export class Slots {
       return this.leastUseful(misfits, nowMs)
     }
 
-    if (joined.length > this.#total) {
+    if (joined.length > this.#neighboursMax) {
       return this.leastUseful(joined, nowMs)
     }
 
@@ -271,7 +275,7 @@ export class Slots {
     }
 
     const inMesh = joined.filter(isInMesh)
-    return inMesh.length > this.#high ? this.leastUseful(inMesh, nowMs) : undefined
+    return inMesh.length > this.#meshLinksMax ? this.leastUseful(inMesh, nowMs) : undefined
   }
 
   /**
@@ -286,24 +290,32 @@ export class Slots {
   /**
    * Light peers and relay peers have separate quotas, so that neither kind crowds out the other.
    */
-  #hasCapacity(isRelayPeer: boolean): boolean {
-    const max = isRelayPeer ? this.#capacity : this.#total - DEGREE_MAX
-    const alike = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
-    return this.shape === 'complete'
-      ? this.taken.size < this.#capacity
-      : alike < max && this.taken.size < this.#total
+  #hasCapacity({ isRelayPeer }: Pick<OverlayMember, 'isRelayPeer'>): boolean {
+    if (this.shape === 'complete') {
+      return this.taken.size < this.#capacity
+    }
+
+    const quota = isRelayPeer ? this.#capacity : this.#neighboursMax - DEGREE_MAX
+    const used = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
+    return used < quota && this.taken.size < this.#neighboursMax
   }
 
-  get #total(): number {
+  /** Maximum number of neighbours of any kind. */
+  get #neighboursMax(): number {
     return Math.max(this.#capacity, DEGREE_MAX + LIGHT_LINKS_MAX)
   }
 
-  get #degree(): number {
-    const { degree, linksMin } = this.#settings
-    return this.self.isServer ? SERVER_DEGREE : this.self.isRelayPeer ? degree : linksMin
+  /** The number of near and random neighbours that this peer aims for. */
+  get #targetDegree(): number {
+    if (this.self.isServer) {
+      return SERVER_DEGREE
+    }
+
+    return this.self.isRelayPeer ? this.#settings.degree : this.#settings.linksMin
   }
 
-  get #high(): number {
+  /** Maximum number of relay peers in near and random slots. */
+  get #meshLinksMax(): number {
     const { degreeHigh } = this.#settings
     if (this.self.isServer) {
       return this.#capacity
@@ -312,6 +324,7 @@ export class Slots {
     return this.role === 'hub' ? DEGREE_MAX : degreeHigh
   }
 
+  /** Maximum number of relay peers, in all slots together. */
   get #capacity(): number {
     const { serverLinksMax } = this.#settings
     if (this.self.isServer) {

@@ -14,7 +14,7 @@ export type Conduct = 'delivered' | 'undelivered' | 'forged'
  * An entry in a group's roster. The edge supplies the location (`cell`), network and join time
  * (core/room/origin.ts), so peers cannot fake them.
  */
-export interface Member {
+export interface OverlayMember {
   readonly peer: string
   readonly cell: number
   readonly network: number
@@ -29,14 +29,14 @@ export interface Member {
 }
 
 export interface TopologyConfig {
-  readonly self: Member
+  readonly self: OverlayMember
   readonly random: Random
   readonly settings: ConnectionSettings
   /**
    * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the
    * round-trip time that was measured when the link opened.
    */
-  readonly roundTripOf?: (peer: string) => number | undefined
+  readonly getRoundTripMs?: (peer: string) => number | undefined
 }
 
 export type TopologyInput =
@@ -45,7 +45,7 @@ export type TopologyInput =
    * knows the size.
    */
   | { readonly kind: 'size'; readonly size: number }
-  | { readonly kind: 'self'; readonly member: Member }
+  | { readonly kind: 'self'; readonly member: OverlayMember }
   /**
    * A group's roster, which may include this peer. The machine keeps a reference to the array, so
    * do not modify it.
@@ -53,7 +53,7 @@ export type TopologyInput =
   | {
       readonly kind: 'group'
       readonly group: 'home' | 'temporary'
-      readonly members: readonly Member[]
+      readonly members: readonly OverlayMember[]
     }
   | {
       readonly kind: 'link'
@@ -69,7 +69,7 @@ export type TopologyInput =
       readonly kind: 'message'
       readonly peer: string
       readonly message: TopologyMessage
-      readonly member?: Member | undefined
+      readonly member?: OverlayMember | undefined
       readonly through?: string | undefined
     }
   | { readonly kind: 'conduct'; readonly peer: string; readonly conduct: Conduct }

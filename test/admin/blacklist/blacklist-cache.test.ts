@@ -4,8 +4,8 @@
 import { describe, expect, it } from 'vitest'
 import {
   BlacklistCache,
+  banRetryAfterMs,
   COPIES_MAX,
-  retryAfterMsOf,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import { COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
@@ -37,8 +37,8 @@ describe('a cached list', () => {
     const copy = new BlacklistCache().of('n')
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
-    expect(copy.banOf(alice, NOW)).toBeUndefined()
-    expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([
+    expect(copy.findBan(alice, NOW)).toBeUndefined()
+    expect([59_999, 60_000].map((ms) => copy.findBan(mallory, NOW + ms))).toEqual([
       list.peers[0],
       undefined,
     ])
@@ -57,11 +57,11 @@ describe('a cached list', () => {
     expect(cache.of('first').version).toBeUndefined()
   })
 
-  it('retryAfterMsOf() converts the end of a ban into a delay that fits the 32-bit field of a refusal', () => {
-    expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([
+  it('banRetryAfterMs() converts the end of a ban into a delay that fits the 32-bit field of a refusal', () => {
+    expect([banRetryAfterMs(null, 5), banRetryAfterMs(9.5, 5), banRetryAfterMs(4, 5)]).toEqual([
       0, 5, 1,
     ])
-    expect(retryAfterMsOf(1e15, 5)).toBe(2 ** 32 - 1)
+    expect(banRetryAfterMs(1e15, 5)).toBe(2 ** 32 - 1)
   })
 })
 

@@ -17,8 +17,8 @@ import {
   OFFENDERS_COUNTED_MAX,
   OffenceCounter,
   type OffenceCounts,
-  offenceOf,
-  weightOf,
+  offenceWeight,
+  toOffence,
 } from '../../../protocol/admin/blacklist/offences.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
@@ -221,15 +221,15 @@ describe('the storage of the blacklist machine', () => {
 describe('offences', () => {
   it('every offence has a weight, and the kind with the highest total weight is reported as the reason', () => {
     for (const reason of OFFENCES) {
-      expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
+      expect(offenceWeight({ [reason]: 1 })).toBeGreaterThan(0)
     }
 
     expect(mostSevere({ malformed: 7, forged: 1 })).toBe('forged')
     expect(mostSevere({ malformed: 9, forged: 1 })).toBe('malformed')
-    expect(['rate-limited', 'slow-receiver', 'toString', 'stale'].map(offenceOf)).toEqual(
+    expect(['rate-limited', 'slow-receiver', 'toString', 'stale'].map(toOffence)).toEqual(
       Array(4).fill(undefined),
     )
-    expect(['wrong-signature', 'wrong-key', 'malformed'].map(offenceOf)).toEqual([
+    expect(['wrong-signature', 'wrong-key', 'malformed'].map(toOffence)).toEqual([
       'forged',
       'forged',
       'malformed',
@@ -240,7 +240,7 @@ describe('offences', () => {
     const offences = new OffenceCounter()
     const [mallory, alice] = [bytesOf(1), bytesOf(2)]
     expect(offences.count(mallory, 'flooding')).toEqual({ peer: mallory, counts: { flooding: 1 } })
-    const needed = OFFENCE_REPORTED_AT / weightOf({ malformed: 1 })
+    const needed = OFFENCE_REPORTED_AT / offenceWeight({ malformed: 1 })
     for (let n = 1; n < needed; n++) {
       expect(offences.count(mallory, 'malformed')).toBeUndefined()
       if (n < 4) {

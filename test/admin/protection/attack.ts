@@ -28,7 +28,7 @@ export async function attack(terms: FloodTerms) {
   }
 
   try {
-    const story = await flood({
+    const outcome = await flood({
       ...terms,
       vars: { ...terms.vars, ALERT_URL: webhook.url },
       meanwhile,
@@ -36,7 +36,7 @@ export async function attack(terms: FloodTerms) {
 
     const first = webhook.received.find(({ body }) => JSON.parse(body).alert === 'attack')
     return {
-      ...story,
+      ...outcome,
       joins,
       notices: webhook.notices,
       alertMs: first && Math.round(first.atMs - startMs),

@@ -12,7 +12,7 @@ import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
 import { createBackend } from '../../../client/server/index.ts'
-import { BACKED_UP, type StoredObject, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import { BACKED_UP, type StoredObject, storeName } from '../../../protocol/admin/recovery/pages.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { ADMIN_TOKEN } from '../../support/cli.ts'
@@ -32,7 +32,7 @@ it('the backup catalog lists an object of every backed-up store after its first 
   const listed = async ({ url } = edge) => {
     const answer = await fetch(`${url}/v1/backup/objects`, { headers })
     const { objects } = (await answer.json()) as { objects: StoredObject[] }
-    return [...new Set(objects.map(storeOf))].sort()
+    return [...new Set(objects.map(storeName))].sort()
   }
 
   const ada = await openClient(edge.url)

@@ -9,7 +9,7 @@ import type { PeerjsShard } from '../../../durable-objects/compat/peerjs/index.t
 import {
   PEERJS_RESERVED_MS,
   PEERJS_WAIT_MS,
-  peerjsShardOf,
+  peerjsShardIndex,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { FLOOD, SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
@@ -21,7 +21,7 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
 const { PEERJS_SHARDS } = env as unknown as { PEERJS_SHARDS: DurableObjectNamespace<PeerjsShard> }
-const shardOf = (id: string) => PEERJS_SHARDS.getByName(`default/${peerjsShardOf(id)}`)
+const shardOf = (id: string) => PEERJS_SHARDS.getByName(`default/${peerjsShardIndex(id)}`)
 const offer = (dst: string) => ({ type: 'OFFER', dst, payload: { connectionId: 'c' } })
 const open = (id: string, token = 'secret', key = 'peerjs') =>
   jsonClient(`/compat/peerjs/peerjs?key=${key}&id=${id}&token=${token}`)
@@ -201,7 +201,7 @@ it('a random id is released after a clean close, and stays reserved for a minute
 })
 
 const idsOfOneShard = Array.from({ length: 3_000 }, (_, i) => `id${i}`).filter(
-  (id) => peerjsShardOf(id) === 0,
+  (id) => peerjsShardIndex(id) === 0,
 )
 
 testCompatRules({

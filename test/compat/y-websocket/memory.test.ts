@@ -5,7 +5,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { weightOf } from '../../../durable-objects/compat/y-websocket/weight.ts'
+import { estimateWeight } from '../../../durable-objects/compat/y-websocket/weight.ts'
 import { DOCUMENT_WEIGHT_MAX } from '../../../protocol/compat/y-websocket/limits.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 
@@ -52,7 +52,7 @@ it.each(Object.keys(SHAPES))(
     // Yjs needs quadratic time to encode root types, so only a part of that document is built.
     const parts = shape === 'root types' ? 8 : 1
     const count = Math.floor(
-      (1_000 * DOCUMENT_WEIGHT_MAX) / parts / (weightOf(updateOf(shape, 1_000)) as number),
+      (1_000 * DOCUMENT_WEIGHT_MAX) / parts / (estimateWeight(updateOf(shape, 1_000)) as number),
     )
     const update = updateOf(shape, count)
     const before = usedBytes()
@@ -73,6 +73,6 @@ it.each(Object.keys(SHAPES))(
 
 it('estimates more than 181 MB of heap for an update with 300,000 empty maps, and treats a truncated update as malformed', () => {
   const update = updateOf('empty maps', 3_000)
-  expect(100 * (weightOf(update) as number)).toBeGreaterThan(181_000_000)
-  expect(weightOf(update.subarray(0, 100))).toBeUndefined()
+  expect(100 * (estimateWeight(update) as number)).toBeGreaterThan(181_000_000)
+  expect(estimateWeight(update.subarray(0, 100))).toBeUndefined()
 })

@@ -4,7 +4,7 @@
 import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import { Topology } from '../../../protocol/connections/topology/machine.ts'
 import type {
-  Member,
+  OverlayMember,
   TopologyEffect,
   TopologyInput,
 } from '../../../protocol/connections/topology/types.ts'
@@ -71,7 +71,7 @@ export class SimPeer implements RelayClient {
   readonly address: string
   readonly place: Position
   readonly traits: PeerTraits
-  member: Member
+  member: OverlayMember
   readonly gossip: Gossip
   readonly topology: Topology
   readonly neighbours = new Map<string, SimPeer>()
@@ -116,13 +116,13 @@ export class SimPeer implements RelayClient {
     }
 
     this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
-    const roundTripOf = (peer: string) =>
+    const getRoundTripMs = (peer: string) =>
       2 * oneWayMs(place, (world.peers.get(peer) as SimPeer).place)
     this.topology = new Topology({
       self: this.member,
       settings: world.settings,
       random,
-      roundTripOf,
+      getRoundTripMs,
     })
 
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.dispatch({ kind: 'wake' }))

@@ -2,7 +2,7 @@
 // subscriber.
 
 import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
-import type { Member } from '../../../protocol/connections/topology/types.ts'
+import type { OverlayMember } from '../../../protocol/connections/topology/types.ts'
 import type { GossipEffect } from '../../../protocol/topics/gossip/types.ts'
 import { groupCount } from '../../../protocol/topics/groups.ts'
 import type { TopicMessage } from '../../../protocol/topics/message.ts'
@@ -60,7 +60,10 @@ export class SimTopic implements PeerWorld {
   readonly settings: ConnectionSettings
   readonly upkeep = { links: 0, placements: 0 }
   readonly #setup: TopicSetup
-  readonly #groups = new Map<number, { residents: Set<SimPeer>; roster: readonly Member[] }>()
+  readonly #groups = new Map<
+    number,
+    { residents: Set<SimPeer>; roster: readonly OverlayMember[] }
+  >()
   readonly #homes = new Map<SimPeer, number>()
   readonly #changed = new Set<number>()
   #groupCount: number | undefined

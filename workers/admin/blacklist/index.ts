@@ -5,15 +5,15 @@
 import { routePath } from 'hono/route'
 import {
   BlacklistCache,
+  banRetryAfterMs,
   blacklistClient,
-  retryAfterMsOf,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
   COPY_FRESH_MS,
   COPY_QUIET_MS,
   LISTING_UNTIL_MS_MAX,
 } from '../../../protocol/admin/blacklist/limits.ts'
-import { OFFENCES, offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
+import { OFFENCES, toOffence } from '../../../protocol/admin/blacklist/offences.ts'
 import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -31,7 +31,7 @@ const ROOMS_NOTIFIED_MAX = 500
 /** Shared by all requests of this isolate. */
 const copies = new BlacklistCache()
 
-export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
+export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
@@ -39,22 +39,22 @@ async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | un
 
   // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because
   // the ban may have been lifted.
-  const mustWait =
-    copy.banOf(peer, Date.now()) === undefined
-      ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
-      : copy.needsFetch(COPY_FRESH_MS, Date.now())
+  const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
+  const mustWait = isBannedInCopy
+    ? copy.needsFetch(COPY_FRESH_MS, Date.now())
+    : !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
   if (mustWait) {
     await refreshList(c, network)
   }
 
-  const ban = copy.banOf(peer, Date.now())
+  const ban = copy.findBan(peer, Date.now())
   if (ban === undefined) {
     return undefined
   }
 
   const { untilMs } = ban
   const until = untilMs === null ? 'an administrator removes it' : new Date(untilMs).toISOString()
-  const retryAfterMs = retryAfterMsOf(untilMs, Date.now())
+  const retryAfterMs = banRetryAfterMs(untilMs, Date.now())
 
   return [
     403,
@@ -70,22 +70,23 @@ async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | un
  */
 function isCheckedByObject(c: EdgeContext): boolean {
   const path = routePath(c, -1)
-  return isUpgrade(c.req.raw)
-    ? path.startsWith('/v1/') && 101 in (c.get('route')?.responses ?? {})
-    : path.endsWith('/lease') || path === '/v1/passes'
+  if (!isUpgrade(c.req.raw)) {
+    return path.endsWith('/lease') || path === '/v1/passes'
+  }
+
+  const opensSocket = 101 in (c.get('route')?.responses ?? {})
+  return path.startsWith('/v1/') && opensSocket
 }
 
 function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
-  const offence = offenceOf(reason)
+  const offence = toOffence(reason)
   if (offence === undefined) {
     return
   }
 
-  const copy = copies.of(c.get('network'))
-  const report = blacklistOf(c, c.get('network')).offended(
-    { peer, counts: { [offence]: 1 } },
-    copy.version,
-  )
+  const network = c.get('network')
+  const copy = copies.of(network)
+  const report = getBlacklist(c, network).offended({ peer, counts: { [offence]: 1 } }, copy.version)
 
   // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
@@ -93,13 +94,13 @@ function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   )
 }
 
-/** An administrator's ban stays. */
+/** Lifts an automatic ban. A ban that an administrator set remains. */
 async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
   const network = c.get('network')
-  const listing = await blacklistOf(c, network).listing(peer)
+  const listing = await getBlacklist(c, network).listing(peer)
 
   if (listing?.source === 'automatic') {
-    await blacklistOf(c, network).unlist(peer)
+    await getBlacklist(c, network).unlist(peer)
     await refreshList(c, network)
   }
 }
@@ -111,7 +112,7 @@ async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
 async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.of(network)
   try {
-    copy.update(await blacklistOf(c, network).listedSince(copy.version), Date.now())
+    copy.update(await getBlacklist(c, network).listedSince(copy.version), Date.now())
   } catch (error) {
     logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())
@@ -123,22 +124,16 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
  * room does not respond, it fetches the blacklist when it handles a later message.
  */
 async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
-  const known = await Promise.all(
-    c
-      .get('features')
-      .map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))),
-  )
+  const findRooms = ({ roomsOf }: EdgeFeature) =>
+    roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))
+  const roomsByFeature = await Promise.all(c.get('features').map(findRooms))
+  const rooms = roomsByFeature.flatMap((names) => names ?? []).slice(0, ROOMS_NOTIFIED_MAX)
 
   const notify = (room: string) =>
     c.env.ROOMS.getByName(roomObjectName(network, room))
       .callFeature('blacklist', undefined)
       .catch(logFailure('notifying a room of a ban'))
-  await Promise.all(
-    known
-      .flatMap((rooms) => rooms ?? [])
-      .slice(0, ROOMS_NOTIFIED_MAX)
-      .map(notify),
-  )
+  await Promise.all(rooms.map(notify))
 }
 
 /** The maximum length of an administrator's note on a ban. */
@@ -225,21 +220,18 @@ export const blacklist: EdgeFeature = {
 }
 
 async function showBlacklist(c: EdgeContext): Promise<Response> {
-  const entries = (await blacklistOf(c, c.get('network')).listings()).toSorted(
-    (a, b) => b.sinceMs - a.sinceMs,
-  )
-  return c.json({ network: c.get('network'), entries })
+  const network = c.get('network')
+  const listings = await getBlacklist(c, network).listings()
+  const entries = listings.toSorted((a, b) => b.sinceMs - a.sinceMs)
+
+  return c.json({ network, entries })
 }
 
 async function listPeer(c: EdgeContext): Promise<Response> {
-  const {
-    network = DEFAULT_NETWORK,
-    id,
-    compatUser,
-    ...fields
-  } = c.get('body') as s.TypeOf<typeof NewListing>
-
+  const body = c.get('body') as s.TypeOf<typeof NewListing>
+  const { network = DEFAULT_NETWORK, id, compatUser, ...fields } = body
   const terms = { untilMs: null, ...fields }
+
   if ((id === undefined) === (compatUser === undefined)) {
     return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
   }
@@ -251,7 +243,7 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
   addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
 
-  const listing = await blacklistOf(c, network).list(peer, terms)
+  const listing = await getBlacklist(c, network).list(peer, terms)
   if (listing === undefined) {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
@@ -263,10 +255,12 @@ async function listPeer(c: EdgeContext): Promise<Response> {
 async function unlistPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const peer = parsePeerId(c.req.param('id') ?? '')
-  const wasListed = await blacklistOf(c, network).unlist(peer)
+  const wasListed = await getBlacklist(c, network).unlist(peer)
   await refreshList(c, network)
 
-  return wasListed
-    ? c.body(null, 204)
-    : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+  if (!wasListed) {
+    return refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+  }
+
+  return c.body(null, 204)
 }

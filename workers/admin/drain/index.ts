@@ -7,9 +7,9 @@ import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 
-type Call = 'leaveInMs' | 'drain' | 'undo'
+type DrainMethod = 'leaveInMs' | 'drain' | 'undo'
 
-type DrainSwitch = Record<Call, () => number | undefined>
+type DrainSwitch = Record<DrainMethod, () => number | undefined>
 
 const responses = {
   200: s.json(
@@ -34,7 +34,7 @@ export const drain: EdgeFeature = {
       access: 'public',
       priority: 'high',
       responses,
-      handler: (c) => (isCached() ? answer(c) : callSwitch(c, 'leaveInMs')),
+      handler: (c) => (isCached() ? respondWithState(c) : callSwitch(c, 'leaveInMs')),
     },
     'PUT /v1/drain': {
       summary: 'Send all clients to their next edge',
@@ -54,21 +54,21 @@ export const drain: EdgeFeature = {
 }
 
 /** The drain state that this isolate last fetched. */
-let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | undefined
+let cached: { readonly atMs: number; readonly leaveInMs: number | undefined } | undefined
 
-const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS
+const isCached = () => cached !== undefined && Date.now() - cached.atMs < DRAIN_CACHE_MS
 
-async function callSwitch(c: EdgeContext, call: Call): Promise<Response> {
-  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[call]()
-  known = { atMs: Date.now(), leaveInMs }
-  return answer(c)
+async function callSwitch(c: EdgeContext, method: DrainMethod): Promise<Response> {
+  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[method]()
+  cached = { atMs: Date.now(), leaveInMs }
+  return respondWithState(c)
 }
 
-function answer(c: EdgeContext): Response {
-  const body =
-    known?.leaveInMs === undefined
-      ? { drained: false }
-      : { drained: true, leaveInMs: Math.max(0, known.atMs + known.leaveInMs - Date.now()) }
+function respondWithState(c: EdgeContext): Response {
+  if (cached?.leaveInMs === undefined) {
+    return c.json({ drained: false })
+  }
 
-  return c.json(body)
+  const leaveInMs = Math.max(0, cached.atMs + cached.leaveInMs - Date.now())
+  return c.json({ drained: true, leaveInMs })
 }

@@ -53,21 +53,21 @@ const ROUTE = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15
 const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 
 const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
-const ALL = { client: '', route: '' }
+const ANY_PATTERN = { client: '', route: '' }
 const FLOOD_TEXT =
   'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
 
 /** Shared by all requests of this isolate. */
 const detector = new AttackDetector()
 /** A second detector that counts all requests together, regardless of their pattern. */
-const total = new AttackDetector()
+const floodDetector = new AttackDetector()
 const allowances = new BucketTable(RATE_BUCKETS_MAX)
 const alerts = new BucketTable(PATTERNS_MAX)
 let attackSeenAtMs = Number.NEGATIVE_INFINITY
 
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
-  const requestsMin = attackRequests(request, env)
+  const requestsMin = attackThreshold(request, env)
 
   // A 404 is the normal response for a missing record, so it counts neither for nor against an
   // attack.
@@ -80,33 +80,46 @@ export function countRequest(exchange: Exchange): void {
 
   // A single customer may control a whole IPv6 /48.
   const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
-  const attack = detector.count(patternOf(request), isRefused, requestsMin, nowMs, source)
-  const flood = total.count(ALL, isRefused, FLOOD_FACTOR * requestsMin, nowMs, source)
+  const attack = detector.count(requestPattern(request), isRefused, requestsMin, nowMs, source)
+  const flood = floodDetector.count(
+    ANY_PATTERN,
+    isRefused,
+    FLOOD_FACTOR * requestsMin,
+    nowMs,
+    source,
+  )
 
+  // A flood is reported only if no attack has recently explained it.
   if (attack !== undefined) {
     attackSeenAtMs = nowMs
-  } else if (flood === undefined || nowMs - attackSeenAtMs < ATTACK_ALERT_EVERY_MS) {
-    return
+    alertUnlessRecent(exchange, attack, nowMs)
+  } else if (flood !== undefined && nowMs - attackSeenAtMs >= ATTACK_ALERT_EVERY_MS) {
+    alertUnlessRecent(exchange, 'flood', nowMs)
   }
+}
 
-  const subject = attack === undefined ? '' : `${attack.route} ${attack.client}`
+function alertUnlessRecent(exchange: Exchange, cause: Attack | 'flood', nowMs: number): void {
+  const subject = cause === 'flood' ? '' : `${cause.route} ${cause.client}`
   if (!alerts.take(subject, ALERT_RATE, nowMs).ok) {
     return
   }
 
-  const text = attack === undefined ? FLOOD_TEXT : alertText(attack)
+  const text = cause === 'flood' ? FLOOD_TEXT : alertText(cause)
   raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
 }
 
 export function proofOfWorkBits(c: EdgeContext): number {
-  const isAttacker = detector.hasAttacks && detector.isAttacker(clientOf(c.req.raw), Date.now())
+  const isAttacker =
+    detector.hasAttacks && detector.isAttacker(clientFingerprint(c.req.raw), Date.now())
   return isAttacker ? PROOF_OF_WORK_BITS_MAX : 0
 }
 
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
-  const blockedMs = detector.hasAttacks
-    ? detector.blockedForMs(patternOf(c.req.raw), Date.now())
-    : 0
+  if (!detector.hasAttacks) {
+    return undefined
+  }
+
+  const blockedMs = detector.blockedForMs(requestPattern(c.req.raw), Date.now())
   return blockedMs === 0 ? undefined : refuseUnlessExempt(c, Math.min(blockedMs, BLOCKED_RETRY_MS))
 }
 
@@ -143,7 +156,7 @@ async function refuseUnlessExempt(
  * Returns the attack threshold for a request. Local requests, which are not rate limited, never
  * count as an attack.
  */
-function attackRequests(request: Request, env: Env): number {
+function attackThreshold(request: Request, env: Env): number {
   try {
     const isLimited = limitedAddress(request, env) !== undefined
     return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
@@ -161,11 +174,14 @@ function isCallersFault(response: Response): boolean {
   return response.status >= 400 && response.status < 500
 }
 
-function patternOf(request: Request): Pattern {
-  return { client: clientOf(request), route: ROUTE.exec(request.url)?.[1] ?? 'other paths' }
+function requestPattern(request: Request): Pattern {
+  return {
+    client: clientFingerprint(request),
+    route: ROUTE.exec(request.url)?.[1] ?? 'other paths',
+  }
 }
 
-function clientOf(request: Request): string {
+function clientFingerprint(request: Request): string {
   const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = cfOf(request)
   const agent = request.headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
   return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
@@ -176,12 +192,12 @@ function clientOf(request: Request): string {
  * code for chat webhooks.
  */
 function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
-  const price = isBlocked
+  const penalty = isBlocked
     ? 'It is blocked for 10 minutes'
     : 'It must solve the hardest proofs of work'
   const state = isNarrow
     ? 'So far it comes from few addresses, and their rate limits stop it'
-    : `${price}. Peers with a pass are exempt`
+    : `${penalty}. Peers with a pass are exempt`
   const shown = client.replace(/[^\w .,;()/?-]/g, '?')
 
   return `An attack on ${route} comes from \`${shown}\`. ${state}.`

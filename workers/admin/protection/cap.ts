@@ -25,16 +25,16 @@ const SUM_TIMEOUT_MS = 2_000
  * Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted
  * first.
  */
-const SUMS_MAX = 1_024
+const CACHED_COUNTS_MAX = 1_024
 
-interface Sum {
+interface ConnectionCount {
   readonly connections: number
   readonly atMs: number
   requestedAtMs: number
 }
 
 /** Cached connection counts by network, oldest first. Shared by all requests of this isolate. */
-const sums = new BoundedMap<string, Sum>(SUMS_MAX)
+const cachedCounts = new BoundedMap<string, ConnectionCount>(CACHED_COUNTS_MAX)
 const overCap = new WeakSet<Request>()
 
 export const wasOverCap = (request: Request) => overCap.has(request)
@@ -51,7 +51,7 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
     )
   }
 
-  const connections = await connectionsOf(c, cap)
+  const connections = await countConnections(c, cap)
   if (connections !== undefined && connections < cap) {
     return undefined
   }
@@ -67,16 +67,18 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
 }
 
 /** Returns undefined if the metrics service has not answered recently. */
-async function connectionsOf(c: EdgeContext, cap: number): Promise<number | undefined> {
+async function countConnections(c: EdgeContext, cap: number): Promise<number | undefined> {
   const network = c.get('network')
-  const known = sums.get(network)
-  const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
-  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS) {
-    return usable.connections
-  }
+  const cached = cachedCounts.get(network)
+  const isUsable = cached !== undefined && Date.now() - cached.atMs < SUM_MAX_AGE_MS
 
-  if (usable !== undefined) {
-    usable.requestedAtMs = Date.now()
+  if (isUsable) {
+    if (Date.now() - cached.requestedAtMs < SUM_EVERY_MS) {
+      return cached.connections
+    }
+
+    // Other requests keep using the cached count while this one refreshes it.
+    cached.requestedAtMs = Date.now()
   }
 
   const count = async () => metricsService(c.env).connections(network)
@@ -84,10 +86,10 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
     logFailure('counting connections'),
   )
   if (connections === undefined) {
-    return usable?.connections
+    return isUsable ? cached.connections : undefined
   }
 
-  sums.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
+  cachedCounts.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
 
   if (connections >= cap * CAP_ALERT_SHARE) {
     const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`

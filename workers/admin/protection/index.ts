@@ -12,8 +12,14 @@ import { protectionSettings } from './settings.ts'
 export const protection: EdgeFeature = {
   name: 'protection',
   settings: PROTECTION_SETTINGS,
-  // The health route is exempt, because uptime monitors can be anywhere.
-  filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),
+  filter(c) {
+    // The health route is exempt, because uptime monitors can be anywhere.
+    if (c.req.path === '/health') {
+      return undefined
+    }
+
+    return refuseAddress(c) ?? refuseAttack(c)
+  },
   onResponse: countRequest,
   proofOfWorkBits,
   admitNewPeer,

@@ -11,7 +11,7 @@ import {
   type RecoveryRequest,
   SEPARATELY_BUDGETED,
   type StoredObject,
-  storeOf,
+  storeName,
   TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
@@ -20,17 +20,17 @@ import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feat
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 
-type Send = (query: RecoveryRequest) => Promise<string | undefined>
+type SendToObject = (query: RecoveryRequest) => Promise<string | undefined>
 type Objects = Namespace<{
-  requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send>
+  requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<SendToObject>
 }>
 
-const ofObject = {
+const objectFields = {
   binding: s.described('The binding of the class in wrangler.toml', s.text()),
   name: s.text(),
 }
 const admin = { access: 'admin', priority: 'critical' } as const
-const done = {
+const outcomeResponses = {
   200: s.json('What happened to the object', s.object({ outcome: s.oneOf(OUTCOMES) })),
 }
 
@@ -44,10 +44,10 @@ export const recovery: EdgeFeature = {
         'To get the next page, pass the binding and name of the last object. An empty page marks the end. Without `network`, all networks are listed.',
       query: {
         network: s.networkName,
-        ...ofObject,
+        ...objectFields,
       },
       responses: {
-        200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })),
+        200: s.json('The next objects', s.object({ objects: s.list(s.object(objectFields)) })),
       },
       handler: listObjects,
     },
@@ -67,17 +67,17 @@ export const recovery: EdgeFeature = {
       },
       body: s.bytes('The `content` of a page. The object checks it', s.JSON_TYPE),
       bytesMax: PAGE_BYTES_MAX,
-      responses: done,
+      responses: outcomeResponses,
     }),
     'POST /v1/backup/storage': objectRoute(rewind, {
       summary: "Roll an object back with Cloudflare's point-in-time recovery",
       query: { at: s.described('The point in time, as a Unix timestamp in milliseconds', s.count) },
-      responses: done,
+      responses: outcomeResponses,
       errors: { 501: ['unsupported'] },
     }),
     'DELETE /v1/backup/storage': objectRoute(erase, {
       summary: 'Erase an object that a drill created',
-      responses: done,
+      responses: outcomeResponses,
     }),
   },
 }
@@ -88,7 +88,7 @@ export const recovery: EdgeFeature = {
  * because the restart breaks the old one.
  */
 function objectRoute(
-  handle: (c: EdgeContext, send: Send) => Promise<Response>,
+  handle: (c: EdgeContext, send: SendToObject) => Promise<Response>,
   route: Omit<Route, 'handler' | 'access'>,
 ): Route {
   const handler = async (c: EdgeContext) => {
@@ -117,7 +117,7 @@ function objectRoute(
   return {
     ...admin,
     ...route,
-    query: { ...ofObject, ...route.query },
+    query: { ...objectFields, ...route.query },
     errors: { 400: ['object-refused'], ...route.errors },
     handler,
   }
@@ -125,7 +125,7 @@ function objectRoute(
 
 /** The catalog may still list objects of a class that a later deploy has deleted. */
 const isBackedUp = (c: EdgeContext, object: StoredObject) =>
-  BACKED_UP.includes(storeOf(object)) &&
+  BACKED_UP.includes(storeName(object)) &&
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
 const isInvalid = (error: unknown): error is Error =>
@@ -135,12 +135,12 @@ async function listObjects(c: EdgeContext): Promise<Response> {
   const { network, binding, name } = c.req.query()
   const catalog = serviceClient<CatalogService>(c.env, 'catalog')
 
-  for (
-    let after = binding === undefined || name === undefined ? undefined : { binding, name };
-    ;
-  ) {
+  let after = binding === undefined || name === undefined ? undefined : { binding, name }
+
+  // An empty page marks the end, so we skip pages in which no object is still backed up.
+  for (;;) {
     const listed = await catalog.list(network, after)
-    const objects = listed.filter((each) => isBackedUp(c, each))
+    const objects = listed.filter((object) => isBackedUp(c, object))
     after = listed.at(-1)
 
     if (objects.length > 0 || after === undefined) {
@@ -149,74 +149,84 @@ async function listObjects(c: EdgeContext): Promise<Response> {
   }
 }
 
-async function readPage(c: EdgeContext, send: Send): Promise<Response> {
+async function readPage(c: EdgeContext, send: SendToObject): Promise<Response> {
   const page = await send({ kind: 'read', cursor: c.req.query('cursor') })
   return c.body(page ?? '', 200, { 'Content-Type': 'application/json' })
 }
 
-async function writePage(c: EdgeContext, send: Send): Promise<Response> {
+async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> {
   const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
   const content = c.get('bytes')
   const write = {
     restore,
     number: Number(page),
-    isLast: !!last,
-    mayReplace: !!replace,
+    isLast: Boolean(last),
+    mayReplace: Boolean(replace),
     bytes: content,
   }
 
-  const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
+  const response = await applyChange(
+    c,
+    send,
+    { kind: 'write', ...write },
+    (state) => state === restore,
+  )
   const { outcome } = (await response.clone().json()) as { outcome: string }
   const { binding = '', name = '' } = c.req.query()
-  if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeOf({ binding, name }))) {
+  if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
     await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
   }
 
   return response
 }
 
-async function rewind(c: EdgeContext, send: Send): Promise<Response> {
+async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
   const toMs = Number(c.req.query('at'))
-  if (!(toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS)) {
+  const isInRange = toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS
+  if (!isInRange) {
     return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
   }
 
+  // If the marker is gone after the restart, the object has been rolled back.
   const restore = crypto.randomUUID()
   await send({ kind: 'mark', restore })
-  return change(c, send, { kind: 'rewind', toMs }, (state) => state !== restore).catch((error) => {
-    if (!/does not implement point-in-time/i.test(String(error))) {
-      throw error
-    }
 
-    return refuse(
-      c,
-      501,
-      'unsupported',
-      'point-in-time recovery works only on Cloudflare; restore a backup instead',
-    )
-  })
+  return applyChange(c, send, { kind: 'rewind', toMs }, (state) => state !== restore).catch(
+    (error) => {
+      if (!/does not implement point-in-time/i.test(String(error))) {
+        throw error
+      }
+
+      return refuse(
+        c,
+        501,
+        'unsupported',
+        'point-in-time recovery works only on Cloudflare; restore a backup instead',
+      )
+    },
+  )
 }
 
-async function erase(c: EdgeContext, send: Send): Promise<Response> {
+async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
   if (!DRILL_NETWORK.test(c.req.query('name') ?? '')) {
     return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
   }
 
-  return change(c, send, { kind: 'erase' }, (state) => state === 'empty')
+  return applyChange(c, send, { kind: 'erase' }, (state) => state === 'empty')
 }
 
 /**
  * Applies a change that restarts the object. The restart makes the call fail, so we query the new
  * instance to find out whether the change was made.
  */
-async function change(
+async function applyChange(
   c: EdgeContext,
-  send: Send,
+  send: SendToObject,
   query: RecoveryRequest,
-  isMade: (state: string | undefined) => boolean,
+  wasApplied: (state: string | undefined) => boolean,
 ): Promise<Response> {
   const outcome = await send(query).catch(async (error) => {
-    if (isInvalid(error) || !isMade(await send({ kind: 'confirm' }))) {
+    if (isInvalid(error) || !wasApplied(await send({ kind: 'confirm' }))) {
       throw error
     }
 

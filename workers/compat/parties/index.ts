@@ -23,11 +23,11 @@ export const parties: EdgeFeature = {
 }
 
 function partyRoutes(bindings: readonly string[]): Routes {
-  const bindingOf = new Map(bindings.map((binding) => [serverNameOf(binding), binding]))
+  const bindingByServer = new Map(bindings.map((binding) => [toServerName(binding), binding]))
   const route: Route = {
     summary: "Reach a room of the application's partyserver class",
     access: {
-      compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}`,
+      compatRoom: (c) => `parties/${c.req.param('server')}/${partyObjectName(c)}`,
       hasOwnToken: true,
     },
     network: () => DEFAULT_NETWORK,
@@ -40,7 +40,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     responses: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     socketRefusal: 'close',
-    handler: (c) => passToParty(c, bindingOf),
+    handler: (c) => passToParty(c, bindingByServer),
   }
 
   // The wildcard also matches the room's path without any suffix.
@@ -52,7 +52,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
  * Converts a binding to its name in URLs as partyserver does, so both `GameRoom` and `GAME_ROOM`
  * become `game-room`.
  */
-function serverNameOf(binding: string): string {
+function toServerName(binding: string): string {
   const words = binding === binding.toUpperCase() ? binding : binding.replace(/(?!^)[A-Z]/g, '-$&')
   return words.toLowerCase().replaceAll('_', '-')
 }
@@ -61,20 +61,20 @@ function serverNameOf(binding: string): string {
  * partyserver names an object after the undecoded path segment. We do the same, so that objects
  * find the data that they already stored.
  */
-const objectNameOf = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
+const partyObjectName = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
 
 async function passToParty(
   c: EdgeContext,
-  bindingOf: ReadonlyMap<string, string>,
+  bindingByServer: ReadonlyMap<string, string>,
 ): Promise<Response> {
   const { server = '' } = c.req.param()
-  const binding = bindingOf.get(server)
+  const binding = bindingByServer.get(server)
   if (binding === undefined) {
     return refuse(
       c,
       404,
       'not-found',
-      `unknown party; set the option party to ${[...bindingOf.keys()].join(' or ')}`,
+      `unknown party; set the option party to ${[...bindingByServer.keys()].join(' or ')}`,
     )
   }
 
@@ -93,7 +93,7 @@ async function passToParty(
 
   const original = body === null ? c.req.raw : new Request(c.req.raw, { body: body.slice() })
   const response = await objects
-    .getByName(objectNameOf(c))
+    .getByName(partyObjectName(c))
     .fetch(partyRequest(original, server, c.get('compat')))
 
   return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response

@@ -8,7 +8,7 @@ import {
   PEERJS_ID_LENGTH_MAX,
   PEERJS_OWNER_HEADER,
   peerjsError,
-  peerjsShardOf,
+  peerjsShardIndex,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
@@ -43,7 +43,7 @@ export const peerjs: EdgeFeature = {
     'GET /compat/peerjs/peerjs': {
       summary: 'Open the WebSocket of a PeerJS client',
       access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}`, hasOwnToken: true },
-      network: networkOf,
+      network: networkFromKey,
       query: {
         key: s.described('The network. `peerjs` means `default`', s.networkName),
         id: s.text(),
@@ -59,7 +59,7 @@ export const peerjs: EdgeFeature = {
   },
 }
 
-function networkOf(c: EdgeContext): string {
+function networkFromKey(c: EdgeContext): string {
   const key = c.req.query('key') ?? PEERJS_DEFAULT_KEY
   return key === PEERJS_DEFAULT_KEY ? DEFAULT_NETWORK : key
 }
@@ -78,7 +78,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   // On a closed edge the id belongs to the user, so it survives a change of token.
   const userId = c.get('compat').access?.userId
   const owner = await sha256Of(userId === undefined ? `token ${token}` : `user ${userId}`)
-  return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardOf(id)}`, {
+  return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {
     [PEERJS_ID_HEADER]: id,
     [PEERJS_OWNER_HEADER]: toBase64url(owner),
   })

@@ -37,10 +37,8 @@ async function openSocket(c: EdgeContext): Promise<Response> {
 
   // All sockets from one address go to the same object, so that it can limit how many that address
   // opens.
-  const shard = shardOf(
-    client.address ?? crypto.randomUUID(),
-    TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS),
-  )
+  const shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS)
+  const shard = shardOf(client.address ?? crypto.randomUUID(), shardCount)
 
   return passSocket(c, env.TRACKERS, `${shard}`)
 }

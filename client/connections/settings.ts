@@ -1,0 +1,92 @@
+// Validates the settings that an application passes to `configure()`.
+
+import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import {
+  CHOICES,
+  type ConnectionSettings,
+  DEFAULTS,
+  NUMBERS,
+  RANGES,
+  RATES,
+} from '../../protocol/connections/settings.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { PATH_SILENCE_MS } from '../../protocol/core/link/limits.ts'
+import { checkChoice, checkOptions } from '../core/index.ts'
+
+/** In each pair, the first setting must not exceed the second. */
+const ORDERED = [
+  ['degreeLow', 'degree'],
+  ['degree', 'degreeHigh'],
+  ['linksMin', 'linksMax'],
+  ['serverLinksMin', 'serverLinksMax'],
+  ['suspectMs', 'failMs'],
+  ['hubsMin', 'hubsMax'],
+  ['hubReleasePercent', 'hubPromotePercent'],
+] as const
+
+/** Returns the settings with the changes applied. Throws if the result is invalid. */
+export function applySettings(
+  settings: ConnectionSettings,
+  changes: Partial<ConnectionSettings>,
+): ConnectionSettings {
+  checkOptions('configure', changes, Object.keys(DEFAULTS))
+
+  const changed = { ...settings, ...changes }
+  for (const [name, value] of Object.entries(changed)) {
+    if (name in CHOICES) {
+      checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
+    } else if (name in RATES || name in NUMBERS) {
+      checkNumber(name, value)
+    }
+  }
+
+  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId)) {
+    throw new TypeError('configure: supernodes must be an array of peer ids')
+  }
+
+  for (const [low, high] of ORDERED) {
+    if (changed[low] > changed[high]) {
+      throw new RangeError(
+        `configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`,
+      )
+    }
+  }
+
+  for (const [name, [min, max]] of Object.entries(RANGES)) {
+    const value = changed[name as keyof typeof RANGES]
+    if (value < min || value > max) {
+      throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
+    }
+  }
+
+  // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
+  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS) {
+    throw new RangeError(
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`,
+    )
+  }
+
+  if (changed.degreeHigh > DEGREE_MAX) {
+    throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
+  }
+
+  return changed
+}
+
+function checkNumber(name: string, value: unknown): void {
+  if (typeof value !== 'number' || Number.isNaN(value)) {
+    throw new TypeError(`configure: ${name} must be a number`)
+  }
+
+  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) {
+    return
+  }
+
+  if (value <= 0) {
+    throw new RangeError(`configure: ${name} must be positive, not ${value}`)
+  }
+
+  if (name in NUMBERS && !Number.isFinite(value)) {
+    throw new RangeError(`configure: ${name} must be finite`)
+  }
+}

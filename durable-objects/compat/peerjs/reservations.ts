@@ -1,0 +1,58 @@
+// Reserves the PeerJS id of a disconnected client, so that an attacker cannot take it after a crash
+// or a forced close.
+
+import { PEERJS_RESERVED_MS } from '../../../protocol/compat/peerjs/signals.ts'
+
+interface Reservation {
+  readonly owner: string
+  /** When the reservation expires. This field is absent while the owner is connected. */
+  readonly untilMs?: number
+}
+
+export class Reservations {
+  readonly #stored: SyncKvStorage
+  readonly #isConnected: (id: string) => boolean
+  #sweepAtMs = 0
+
+  constructor(stored: SyncKvStorage, isConnected: (id: string) => boolean) {
+    this.#stored = stored
+    this.#isConnected = isConnected
+  }
+
+  ownerOf(id: string): string | undefined {
+    if (Date.now() >= this.#sweepAtMs) {
+      this.#sweep()
+    }
+
+    const { owner, untilMs = Infinity } = this.#stored.get<Reservation>(id) ?? {}
+    return Date.now() < untilMs ? owner : undefined
+  }
+
+  /** Reserves the id of a connected client, in case the object crashes. */
+  reserve(id: string, owner: string): void {
+    this.#stored.put(id, { owner })
+  }
+
+  reserveBriefly(id: string, owner: string): void {
+    this.#stored.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
+  }
+
+  release(id: string): void {
+    this.#stored.delete(id)
+  }
+
+  /**
+   * Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a
+   * crash.
+   */
+  #sweep(): void {
+    this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
+    for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
+      if (untilMs === undefined && !this.#isConnected(id)) {
+        this.reserveBriefly(id, owner)
+      } else if (untilMs !== undefined && untilMs <= Date.now()) {
+        this.release(id)
+      }
+    }
+  }
+}

@@ -1,0 +1,111 @@
+// Stores a document's updates in SQLite. Nothing is written until the first update arrives.
+
+import { eq } from 'drizzle-orm'
+import { mergeUpdates } from 'yjs'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { Tables } from '../../core/tables.ts'
+import { migrations } from './migrations/index.ts'
+import { updates } from './schema.ts'
+
+/** Cloudflare limits a SQLite row to 2 MB, so longer updates are split across several rows. */
+const UPDATE_ROW_BYTES_MAX = MIB
+/**
+ * A change is merged into the last row if their combined size is within this limit. Merging costs
+ * one row write, and adds no row that must be deleted later.
+ */
+const MERGED_ROW_BYTES_MAX = 4 * KIB
+
+export class UpdateLog {
+  readonly #storage: DurableObjectStorage
+  readonly #tables: Tables
+  updates = 0
+  /**
+   * The last row, which new changes can be merged into. Nothing is merged into the first update,
+   * because that update may be a snapshot, whose memory use is estimated differently.
+   */
+  #last: { readonly id: number; readonly update: Uint8Array } | undefined
+
+  /** Calls `onUpdate` with each stored update, the oldest first. */
+  constructor(storage: DurableObjectStorage, onUpdate: (update: Uint8Array) => void) {
+    this.#storage = storage
+    this.#tables = new Tables(storage, migrations)
+
+    const rows = this.#tables.read()?.select().from(updates).orderBy(updates.id).all() ?? []
+
+    // A long update is split across consecutive rows.
+    let update = new Uint8Array()
+    for (const { id, start, total, part } of rows) {
+      if (start === 0) {
+        update = new Uint8Array(total)
+      }
+
+      update.set(part, start)
+
+      if (start + part.byteLength < total) {
+        continue
+      }
+
+      this.#noteAdded(id, update)
+      onUpdate(update)
+    }
+  }
+
+  /** Returns how many row writes this update costs, including those needed to delete it later. */
+  rowsFor(update: Uint8Array, { isSnapshot }: { isSnapshot: boolean }): number {
+    const isMerged = !isSnapshot && this.#rowWithRoomFor(update) !== undefined
+    return isMerged ? 1 : 2 * Math.ceil(update.length / UPDATE_ROW_BYTES_MAX)
+  }
+
+  append(update: Uint8Array): void {
+    const row = this.#rowWithRoomFor(update)
+    if (row === undefined) {
+      return this.#storage.transactionSync(() => this.#insert(update))
+    }
+
+    const part = mergeUpdates([row.update, update])
+    this.#tables
+      .write()
+      .update(updates)
+      .set({ total: part.length, part })
+      .where(eq(updates.id, row.id))
+      .run()
+
+    this.#last = { id: row.id, update: part }
+  }
+
+  replace(snapshot: Uint8Array): void {
+    this.#storage.transactionSync(() => {
+      this.#tables.read()?.delete(updates).run()
+      this.updates = 0
+      this.#insert(snapshot)
+    })
+  }
+
+  #rowWithRoomFor({ length }: Uint8Array) {
+    const last = this.#last
+    const hasRoom = last !== undefined && last.update.length + length <= MERGED_ROW_BYTES_MAX
+    return hasRoom ? last : undefined
+  }
+
+  #insert(update: Uint8Array): void {
+    const db = this.#tables.write()
+    let id = 0
+
+    for (let start = 0; start < update.length; start += UPDATE_ROW_BYTES_MAX) {
+      const part = update.subarray(start, start + UPDATE_ROW_BYTES_MAX)
+      id = db
+        .insert(updates)
+        .values({ start, total: update.length, part })
+        .returning({ id: updates.id })
+        .get().id
+    }
+
+    this.#noteAdded(id, update)
+  }
+
+  #noteAdded(id: number, update: Uint8Array): void {
+    const isMergeable = this.updates > 0 && update.length < MERGED_ROW_BYTES_MAX
+    this.#last = isMergeable ? { id, update } : undefined
+    this.updates++
+  }
+}

@@ -1,0 +1,153 @@
+// Divides the total upload bandwidth among the kinds of traffic, which are called shares, by
+// weighted fair queueing.
+
+import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
+import { SHARES, type Share } from '../../core/base/traffic.ts'
+import type { ConnectionSettings } from '../settings.ts'
+import { Bucket } from './bucket.ts'
+
+/**
+ * A request for permission to send. The machine responds with exactly one `grant` that has the same
+ * ticket.
+ */
+export interface SendRequest {
+  readonly ticket: number
+  readonly peer: string
+  readonly bytes: number
+  readonly share: Share
+  readonly priority: Priority
+}
+
+/**
+ * The upload bandwidth is divided by weight among the shares that have data waiting. A share below
+ * its minimum rate is served first.
+ */
+const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbps', number>>> = {
+  bulk: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
+  live: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
+  consensus: { weight: 10, minKbps: 100, maxKbps: 10_000 },
+  telemetry: { weight: 5, minKbps: 10, maxKbps: 1_000 },
+  control: { weight: 5, minKbps: 10, maxKbps: 1_000 },
+}
+
+interface ShareQueue {
+  readonly share: Share
+  readonly requests: PriorityQueue<SendRequest>
+  readonly floor: Bucket
+  readonly ceiling: Bucket
+  /**
+   * The number of bytes sent, divided by the share's weight. The share with the lowest value is
+   * served next.
+   */
+  served: number
+}
+
+/**
+ * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities
+ * are weighted by `priorityRatio`.
+ */
+export class Shares {
+  readonly #settings: ConnectionSettings
+  readonly #upload = new Bucket()
+  readonly #queues: readonly ShareQueue[]
+  /**
+   * When an idle share becomes active, its `served` count is raised to this value, so that idling
+   * gives the share no advantage.
+   */
+  #level = 0
+
+  constructor(settings: ConnectionSettings) {
+    this.#settings = settings
+    this.#queues = SHARES.map((share) => ({
+      share,
+      requests: new PriorityQueue(settings),
+      floor: new Bucket(),
+      ceiling: new Bucket(),
+      served: 0,
+    }))
+  }
+
+  get length(): number {
+    return this.#queues.reduce((sum, { requests }) => sum + requests.length, 0)
+  }
+
+  /** When the next request can be sent. Infinite if nothing is waiting. */
+  get readyAtMs(): number {
+    const { uploadKbps, burstMs } = this.#settings
+    const earliestMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
+    // A request of any size may be sent as soon as the upload bucket has some tokens. If each
+    // request had to wait for all of its tokens, small requests would always overtake large ones.
+    return Math.max(earliestMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
+  }
+
+  push(request: SendRequest): void {
+    const queue = this.#queueFor(request)
+    if (queue.requests.length === 0) {
+      queue.served = Math.max(queue.served, this.#level)
+    }
+
+    queue.requests.push(request)
+  }
+
+  /**
+   * Removes and returns the requests that may be sent now.
+   *
+   * A stream or a lane asks for its next chunk only once the previous one is granted. If the
+   * tokens that a late timer has let pile up were spent at once, every share would get one chunk,
+   * whatever its weight. So we stop when a share runs empty, and continue with the next request,
+   * which usually comes from that share, or else with a timer.
+   */
+  takeReady(nowMs: number): SendRequest[] {
+    const isLimited = Number.isFinite(this.#settings.uploadKbps)
+    const taken: SendRequest[] = []
+
+    for (let next = this.#shift(nowMs); next !== undefined; next = this.#shift(nowMs)) {
+      taken.push(next)
+      if (isLimited && this.#queueFor(next).requests.length === 0) {
+        break
+      }
+    }
+
+    return taken
+  }
+
+  #queueFor({ share }: SendRequest): ShareQueue {
+    return this.#queues[SHARES.indexOf(share)] as ShareQueue
+  }
+
+  #shift(nowMs: number): SendRequest | undefined {
+    if (this.readyAtMs > nowMs) {
+      return undefined
+    }
+
+    const { uploadKbps, burstMs } = this.#settings
+    const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
+    const starving = ready.filter(
+      ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
+    )
+    const eligible = starving.length > 0 ? starving : ready
+    const queue = eligible.reduce((a, b) => (b.served < a.served ? b : a))
+
+    const request = queue.requests.shift() as SendRequest
+    const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
+
+    if (starving.length > 0) {
+      queue.floor.take(request.bytes, minKbps, nowMs)
+    }
+
+    queue.ceiling.take(request.bytes, maxKbps, nowMs)
+    this.#upload.take(request.bytes, uploadKbps, nowMs)
+    this.#level = queue.served
+    queue.served += request.bytes / weight
+
+    return request
+  }
+
+  #readyAtMs({ share, requests, ceiling }: ShareQueue): number {
+    if (requests.length === 0) {
+      return Number.POSITIVE_INFINITY
+    }
+
+    return ceiling.readyAtMs(0, SHARE_LIMITS[share].maxKbps, this.#settings.burstMs)
+  }
+}

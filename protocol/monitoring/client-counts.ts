@@ -1,0 +1,65 @@
+// Adds a client's report to the counts of its room. Clients can lie, so every value is capped.
+
+import { addMetric, type Metrics } from '../core/edge/metrics.ts'
+import {
+  type ClientCounts,
+  type ClientReport,
+  COUNTED_ERRORS,
+  cappedCount,
+} from './client-report.ts'
+
+/**
+ * A report contributes at most this many messages to the totals, so that one dishonest client among
+ * a hundred busy ones shifts the success rate by at most 1%.
+ */
+export const REPORT_MESSAGES_MAX = 1_000
+/** A report contributes at most this many decisions, and each of them this much time. */
+const REPORT_DECISIONS_MAX = 200
+const DECISION_MS_MAX = 60_000
+/** The time that a link spent on one path is capped at a day. */
+const PATH_SECONDS_MAX = 86_400
+
+export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
+  const { delivered, failed, counts = {} } = report
+  const scale = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
+  addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
+  addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
+  addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
+
+  const watchedMs = cappedCount(counts, 'watchedMs')
+  const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
+  addMetric(sum, `watchedMs ${region}`, watchedMs)
+  addMetric(sum, `offlineMs ${region}`, offlineMs)
+  addMetric(sum, `interrupted ${region}`, offlineMs > 0 ? 1 : 0)
+
+  for (const path of ['direct', 'relay'] as const) {
+    const ended = cappedCount(counts, `${path}Ended`)
+    const seconds = Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0)
+    addMetric(sum, `ended ${path}`, ended)
+    addMetric(sum, `lastedS ${path}`, seconds)
+  }
+
+  for (const code of COUNTED_ERRORS) {
+    addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
+  }
+
+  addConsensusCounts(sum, counts)
+}
+
+/** Caps the counts like all others, but keeps the ratios between them. */
+function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
+  const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
+
+  if (ballots > 0) {
+    const counted = Math.min(ballots, REPORT_DECISIONS_MAX)
+    addMetric(sum, 'ballots', counted)
+    addMetric(sum, 'votes', Math.round(counted * Math.min(1, votes / ballots)))
+  }
+
+  if (decisions > 0) {
+    const counted = Math.min(decisions, REPORT_DECISIONS_MAX)
+    const meanMs = Math.min(decisionMs / decisions, DECISION_MS_MAX)
+    addMetric(sum, 'decisions', counted)
+    addMetric(sum, 'decisionMs', Math.round(counted * meanMs))
+  }
+}

@@ -1,0 +1,80 @@
+// Turns the links of a room into metrics: their paths and round-trip times, and whether they
+// connect all members.
+
+import { addMetric, type Metrics } from '../core/edge/metrics.ts'
+import { addRoundTrip } from './metrics.ts'
+import type { RoomDetail } from './topology.ts'
+
+/** The number of breadth-first searches used to estimate a room's diameter. */
+const DIAMETER_SEARCHES = 8
+
+/**
+ * Describes the links of a room and the shape of its graph. A link that only one end reported is
+ * counted as `oneSided` and left out of all other metrics.
+ */
+export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
+  const metrics: Metrics = {}
+  const neighbours = members.map((): number[] => [])
+
+  for (const [a, b, path, rttMs, oneSided] of links) {
+    if (oneSided) {
+      addMetric(metrics, 'oneSided')
+      continue
+    }
+
+    addMetric(metrics, `links ${path}`)
+    neighbours[a]?.push(b)
+    neighbours[b]?.push(a)
+
+    const regions = [members[a]?.[1], members[b]?.[1]].sort().join('/')
+    if (rttMs !== null) {
+      addRoundTrip(metrics, 'linkRtt', regions, rttMs)
+    }
+  }
+
+  // A member without links may not have reported yet, so it does not prove a partition.
+  if (!withShape || neighbours.length < 2 || neighbours.some((list) => list.length === 0)) {
+    return metrics
+  }
+
+  const diameter = estimateDiameter(neighbours)
+  if (diameter === undefined) {
+    addMetric(metrics, 'rooms split')
+  } else {
+    addMetric(metrics, 'rooms whole')
+    addMetric(metrics, `diameter ${diameter}`)
+  }
+
+  return metrics
+}
+
+/**
+ * Returns a lower bound for the diameter, or undefined if the graph is partitioned. It runs several
+ * breadth-first searches, each starting at the farthest node that the previous one reached.
+ */
+export function estimateDiameter(neighbours: readonly (readonly number[])[]): number | undefined {
+  let diameter = 0
+  let start = 0
+
+  for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {
+    const distances = new Map([[start, 0]])
+
+    // Iterating a Map also visits the entries that are added meanwhile.
+    for (const [node, distance] of distances) {
+      for (const next of neighbours[node] ?? []) {
+        if (!distances.has(next)) {
+          distances.set(next, distance + 1)
+        }
+      }
+
+      start = node
+      diameter = Math.max(diameter, distance)
+    }
+
+    if (distances.size < neighbours.length) {
+      return undefined
+    }
+  }
+
+  return diameter
+}
