@@ -9,11 +9,11 @@ import { stripVTControlCharacters } from 'node:util'
 import { buildForCloud } from './cloud-build.ts'
 import { CommandError } from './command-error.ts'
 import { type Page, servePage } from './dev-page.ts'
-import { choosePort } from './dev-ports.ts'
 import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import { say } from './output.ts'
+import { choosePort } from './ports.ts'
 import type { Project } from './project.ts'
 import { stopSignal } from './stop-signal.ts'
 import { addDashboardToOwnWorker, readSettings, writeWorker } from './worker-config.ts'
@@ -97,7 +97,7 @@ async function choosePorts({ port, edgePort }: DevOptions, usesVite: boolean) {
   }
 
   const pagePort = port === undefined ? undefined : await choosePort('--port', port)
-  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, pagePort) }
+  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, { reserved: pagePort }) }
 }
 
 async function startEdge(
