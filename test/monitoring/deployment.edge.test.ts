@@ -6,7 +6,7 @@ import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { enters } from '../core/admission/gate-requests.edge.ts'
 import { ADMIN, administered } from '../support/edge/admin.ts'
 import { fetchEdge } from '../support/edge/request.ts'
-import { metricsObject, service, tell } from './network.edge.ts'
+import { metricsObject, reportRoom, service } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
 afterEach(() => void vi.useRealTimers())
@@ -68,9 +68,9 @@ it('history: repeats a roll-up that failed halfway, and counts its minutes exact
 it('history: ends with the current number of peers in all networks, instead of a part of their reports', async () => {
   const nowMs = Date.UTC(2042, 0, 1, 0, 0, 2)
   vi.useFakeTimers({ toFake: ['Date'], now: nowMs })
-  await tell('one', summaryOf({ members: [1, 2], counts: { 'watchedMs weur': 18_000 } }))
-  await tell('one', summaryOf({ room: 'annex', members: [2, 3] }))
-  await tell('other', summaryOf({ members: [4] }))
+  await reportRoom('one', summaryOf({ members: [1, 2], counts: { 'watchedMs weur': 18_000 } }))
+  await reportRoom('one', summaryOf({ room: 'annex', members: [2, 3] }))
+  await reportRoom('other', summaryOf({ members: [4] }))
   expect((await service.status('one')).health.peers).toBe(3)
 
   for (const range of ['hour', 'year'] as const) {

@@ -10,7 +10,7 @@ import { contactPut, newOwner } from '../mail/support/participants.ts'
 import { Metrics } from '../support/edge/metrics.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { freezeClock } from '../support/frozen-clock.ts'
-import { service, tell } from './network.edge.ts'
+import { reportRoom, service } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
 describe('GET /metrics', () => {
@@ -41,8 +41,8 @@ describe('GET /metrics', () => {
 
   it('includes the peers, links and DHT records of a network, and calls the metrics service once for all readers', async () => {
     const network = 'gauged'
-    await tell(network, summaryOf({ room: 'lobby', members: [1, 2, 3], links: [[0, 1]] }))
-    await tell(network, summaryOf({ room: 'annex', members: [3] }))
+    await reportRoom(network, summaryOf({ room: 'lobby', members: [1, 2, 3], links: [[0, 1]] }))
+    await reportRoom(network, summaryOf({ room: 'annex', members: [3] }))
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
     await vi.waitFor(

@@ -20,10 +20,10 @@ import {
   metricsObject,
   report,
   reportFrame,
+  reportRoom,
   service,
-  tell,
   topology,
-  watched,
+  withMonitoring,
 } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
@@ -50,7 +50,7 @@ async function pair(network: string, room = 'lobby') {
 
 describe('a network with reports', () => {
   it('shows peers, links, traffic and health', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'watched'
       const { say, one, other, a, second } = await pair(network)
       await eventually(async () => {
@@ -91,7 +91,7 @@ describe('a network with reports', () => {
   })
 
   it('reports an unknown status and stores nothing if reports are disabled', async () => {
-    await watched(
+    await withMonitoring(
       async () => {
         const network = 'off'
         const { say, a } = await pair(network)
@@ -111,7 +111,7 @@ describe('a network with reports', () => {
   })
 
   it('lists a room from when its first member joins until its last member leaves', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'short'
       const member = await RoomSocket.join('lobby', newPeer(), { network })
       await member.welcomed()
@@ -128,7 +128,7 @@ describe('a network with reports', () => {
   })
 
   it('shows the region of each peer, even after the room has been evicted', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'placed'
       const peer = newPeer()
       const join = joinOf(peer)
@@ -245,7 +245,7 @@ describe('hibernation, with the default reporting interval', () => {
 
   it('coalesces a burst of joins into a few reports', async () => {
     const network = 'burst'
-    await tell('another', summaryOf({ members: [1] }))
+    await reportRoom('another', summaryOf({ members: [1] }))
     const rows = await meterOf(metricsObject())
     const members = await Promise.all(
       Array.from({ length: 30 }, () => RoomSocket.join('lobby', newPeer(), { network })),
@@ -261,7 +261,7 @@ describe('hibernation, with the default reporting interval', () => {
 
 describe('a room with a hostile member', () => {
   it('drops and counts reports that are malformed or too frequent', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'hurry'
       const { a } = await pair(network)
       a.sendBytes(encodeFeatureMessage({ feature: 'network', bytes: Uint8Array.of(9, 9) }))
@@ -286,7 +286,7 @@ describe('a room with a hostile member', () => {
   })
 
   it('shows a link that only one end reports as one-sided, and ignores invented links', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'liar'
       const { a, b, second } = await pair(network)
       const liar = await RoomSocket.join('lobby', newPeer(), { network })
@@ -307,7 +307,7 @@ describe('a room with a hostile member', () => {
 
   it('disconnects a member that floods the room with reports', async () => {
     freezeClock()
-    await watched(
+    await withMonitoring(
       async () => {
         const network = 'flood'
         const { a } = await pair(network)
@@ -325,7 +325,7 @@ describe('a room with a hostile member', () => {
 })
 
 it('GET /v1/bootstrap: returns the reporting interval', async () => {
-  await watched(async () => {
+  await withMonitoring(async () => {
     expect((await fetchEdge('/v1/bootstrap')).body.reportEveryMs).toBe(EVERY_MS)
   })
 })

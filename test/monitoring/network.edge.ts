@@ -21,7 +21,7 @@ export const asAdmin = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
  * Runs a test with a reporting interval of one second. Only administrators see the details of the
  * network.
  */
-export function watched<T>(run: () => Promise<T>, settings = {}): Promise<T> {
+export function withMonitoring<T>(run: () => Promise<T>, settings = {}): Promise<T> {
   return deployedWith(
     { REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings },
     run,
@@ -32,7 +32,7 @@ export const metricsObject = () => SERVICE_OBJECTS.getByName(serviceObjectName('
 export const service = serviceClient<MetricsService>(env as never, 'metrics')
 
 /** Reports to the metrics service as a room would. */
-export function tell(
+export function reportRoom(
   network: string,
   { name, detail, counts }: ReturnType<typeof summaryOf>,
 ): Promise<void> {

@@ -7,7 +7,7 @@ import { OFFENCE_LISTED_AT } from '../../protocol/admin/blacklist/limits.ts'
 import { OFFENCE_WEIGHTS } from '../../protocol/admin/blacklist/offences.ts'
 import { SHARD_CALL_REQUESTS_MAX } from '../../protocol/dht/shard/machine.ts'
 import { READS_REPORTED_AFTER_MS } from '../../protocol/dht/shard/monitor.ts'
-import { listingOf } from '../admin/blacklist/listings.edge.ts'
+import { findListing } from '../admin/blacklist/listings.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { newPeer, putValue, randomBytes } from '../dht/http.edge.ts'
 import { keyOf, peerOf, signedOf, valueRecord } from '../dht/sample-records.ts'
@@ -110,13 +110,13 @@ describe('a peer that keeps writing to a shard above its quota', () => {
       const spared = await floods('dht-nearly', REFUSALS - 1)
       const listed = await floods('dht-flooded', 2 * REFUSALS)
       await eventually(async () =>
-        expect(await listingOf(listed, 'dht-flooded')).toMatchObject({
+        expect(await findListing(listed, 'dht-flooded')).toMatchObject({
           reason: 'over-quota',
           source: 'automatic',
         }),
       )
 
-      expect(await listingOf(spared, 'dht-nearly')).toBeUndefined()
+      expect(await findListing(spared, 'dht-nearly')).toBeUndefined()
     }))
 
   it("is blacklisted when it replays another peer's records, while the peer that signed them is not", () =>
@@ -134,7 +134,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
         await askShard(network, prefix, ...replayed)
       }
 
-      await eventually(async () => expect(await listingOf(attacker, network)).toBeDefined())
-      expect(await listingOf(victim, network)).toBeUndefined()
+      await eventually(async () => expect(await findListing(attacker, network)).toBeDefined())
+      expect(await findListing(victim, network)).toBeUndefined()
     }))
 })

@@ -9,7 +9,14 @@ import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
-import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network.edge.ts'
+import {
+  ADMIN_TOKEN,
+  asAdmin,
+  health,
+  reportRoom,
+  topology,
+  withMonitoring,
+} from './network.edge.ts'
 import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
 const { SERVICE_OBJECTS } = env as unknown as ServiceEnv
@@ -35,9 +42,12 @@ function edgeWith(before: () => void) {
 
 describe('without the admin token', () => {
   it('shows totals, but no peers, rooms or links', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'private'
-      await tell(network, summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }))
+      await reportRoom(
+        network,
+        summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }),
+      )
       const text = JSON.stringify([await topology(network), await health(network)])
 
       for (const number of [1, 2]) {
@@ -71,9 +81,9 @@ describe('without the admin token', () => {
   })
 
   it('shows ids and room names if the network is open', async () => {
-    await watched(
+    await withMonitoring(
       async () => {
-        await tell('open', summaryOf({ room: 'lobby', members: [1] }))
+        await reportRoom('open', summaryOf({ room: 'lobby', members: [1] }))
         expect(await topology('open')).toMatchObject({
           peers: [{ id: peerIdText(idOf(1)) }],
           rooms: [{ name: 'lobby' }],
@@ -89,7 +99,7 @@ describe('without the admin token', () => {
 
 describe('the topology of a large network', () => {
   it('limits the response size, and responds within 10 s for 1,000 peers', async () => {
-    await watched(async () => {
+    await withMonitoring(async () => {
       const network = 'large'
 
       // A thousand peers in ten rooms, each linked to the next 12 peers. An additional room
@@ -106,7 +116,7 @@ describe('the topology of a large network', () => {
         summaryOf({ room: `room ${room}`, members: members.map((at) => room * 100 + at), links }),
       )
       const all = summaryOf({ room: 'all', members: Array.from({ length: 1_000 }, (_, at) => at) })
-      await Promise.all([...rooms, all].map((summary) => tell(network, summary)))
+      await Promise.all([...rooms, all].map((summary) => reportRoom(network, summary)))
       const fromMs = performance.now()
       const response = await fetchDescribed(
         `${ORIGIN}/network/topology?network=${network}&limit=2000`,
@@ -165,7 +175,7 @@ describe('cached responses', () => {
       return (await health('aging')).peers
     }
     expect(await peersAfter(0)).toBe(0)
-    await tell('aging', summaryOf({ members: [1] }))
+    await reportRoom('aging', summaryOf({ members: [1] }))
     expect([await peersAfter(14_999), await peersAfter(1)]).toEqual([0, 1])
   })
 })
@@ -217,10 +227,10 @@ class Events {
 
 describe('GET /network/events', () => {
   it('sends the network health first, and then reports each change', async () => {
-    await watched(
+    await withMonitoring(
       async () => {
         const network = 'events'
-        await tell(network, summaryOf({ room: 'lobby', members: [1], regions: ['weur'] }))
+        await reportRoom(network, summaryOf({ room: 'lobby', members: [1], regions: ['weur'] }))
         const response = await fetchDescribed(
           `${ORIGIN}/network/events?network=${network}`,
           asAdmin,
@@ -238,7 +248,7 @@ describe('GET /network/events', () => {
           counts: { 'refused flooding': 3 },
         })
 
-        await tell(network, more)
+        await reportRoom(network, more)
         expect(await events.next('peer-joined')).toEqual({
           id: peerIdText(idOf(2)),
           region: 'apac',
@@ -254,7 +264,7 @@ describe('GET /network/events', () => {
           id: peerIdText(idOf(2)),
           source: 'admin',
         })
-        await tell(network, summaryOf({ room: 'annex' }))
+        await reportRoom(network, summaryOf({ room: 'annex' }))
         expect(await events.next('peer-left')).toMatchObject({ id: peerIdText(idOf(2)) })
         await events.cancel()
       },
@@ -263,15 +273,15 @@ describe('GET /network/events', () => {
   })
 
   it('sends only totals without the admin token', async () => {
-    await watched(
+    await withMonitoring(
       async () => {
         const network = 'quiet-events'
-        await tell(network, summaryOf({ room: 'lobby', members: [1] }))
+        await reportRoom(network, summaryOf({ room: 'lobby', members: [1] }))
         const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`)
         const events = new Events(response.body as ReadableStream<Uint8Array>)
         await events.next('health')
         const annex = summaryOf({ room: 'annex', members: [2], counts: { 'refused flooding': 3 } })
-        await tell(network, annex)
+        await reportRoom(network, annex)
 
         // The `refusals` event is always the last one sent for a change.
         await events.next('refusals')
@@ -335,7 +345,7 @@ describe('GET /network/events', () => {
 })
 
 it('rejects anything but the exact admin token', async () => {
-  await watched(async () => {
+  await withMonitoring(async () => {
     const path = `/network/peer/${peerIdText(idOf(1))}`
     for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, '']) {
       expect(

@@ -34,12 +34,10 @@ interface SwarmEntry {
   readonly membership: Membership
 }
 
-type Members = readonly SwarmEntry[]
-
 interface Shard {
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
   counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]>
-  membersFor(shard: number): Promise<Members> | Members
+  membersFor(shard: number): Promise<SwarmEntry[]> | SwarmEntry[]
   deliver(to: SocketId, frame: string): Promise<void> | undefined
 }
 
@@ -149,7 +147,7 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   /** Returns the memberships that this object's sockets have in the given shard's swarms. */
-  membersFor(shard: number): Members {
+  membersFor(shard: number): SwarmEntry[] {
     return [...this.#socketById].flatMap(([id, socket]) => {
       const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
       return [...(joined ?? [])]

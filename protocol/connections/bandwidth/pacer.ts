@@ -11,7 +11,11 @@ const PROBE_MS = 50
  * therefore measure the delay by the fastest of the last few probes.
  */
 const FILTER_PROBES = 4
+/** Jitter is a moving average over about this many probes. */
 const JITTER_PROBES = 16
+/** How many times the jitter is tolerated before a link is congested, or a probe is overdue. */
+const CONGESTED_JITTERS = 1.5
+const OVERDUE_JITTERS = 4
 const START_KBPS = 200
 /** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
@@ -106,7 +110,7 @@ export class Pacer {
 
     this.#isProbing = true
     this.#probedAtMs = nowMs
-    this.#overdueAtMs = nowMs + this.#baseMs + OVERDUE_MS + 4 * this.#jitterMs
+    this.#overdueAtMs = nowMs + this.#baseMs + OVERDUE_MS + OVERDUE_JITTERS * this.#jitterMs
 
     return true
   }
@@ -123,7 +127,7 @@ export class Pacer {
     this.#isProbing = false
     this.#recordRoundTrip(nowMs - this.#probedAtMs, nowMs)
 
-    const targetMs = delayMs + 1.5 * this.#jitterMs
+    const targetMs = delayMs + CONGESTED_JITTERS * this.#jitterMs
     const queueDelaysMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
     const queueMs = Math.min(...queueDelaysMs)
     const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs

@@ -28,18 +28,18 @@ import { newOwner } from '../../mail/support/participants.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'
 import { joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf, passFor } from '../../support/passes.ts'
-import { listingOf, lists, unlists } from './listings.edge.ts'
+import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }
 const isListed = async (peer: Uint8Array, network: string) =>
-  (await listingOf(peer, network)) !== undefined
+  (await findListing(peer, network)) !== undefined
 
 describe('a peer that an administrator has banned', () => {
   it('is listed with the reason and expiry time of the ban, and cannot join rooms in that network', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'by-hand']
       const untilMs = Date.now() + 3_600_000
-      const { status, body } = await lists(peer, network, {
+      const { status, body } = await banPeer(peer, network, {
         untilMs,
         note: 'spoke of nothing else',
       })
@@ -68,8 +68,8 @@ describe('a peer that an administrator has banned', () => {
   it('can be banned until the latest valid date, but not beyond it', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'last-day']
-      expect((await lists(peer, network, { untilMs: LISTING_UNTIL_MS_MAX + 1 })).status).toBe(400)
-      expect((await lists(peer, network, { untilMs: LISTING_UNTIL_MS_MAX })).status).toBe(201)
+      expect((await banPeer(peer, network, { untilMs: LISTING_UNTIL_MS_MAX + 1 })).status).toBe(400)
+      expect((await banPeer(peer, network, { untilMs: LISTING_UNTIL_MS_MAX })).status).toBe(201)
       const pass = { Authorization: `Bearer ${await passFor(peer, { network })}` }
       const { status, body } = await asAdmin('GET', `/v1/turn?network=${network}`, undefined, pass)
       const { error } = body
@@ -133,7 +133,7 @@ describe('a peer that an administrator has banned', () => {
     administered(async () => {
       const peer = await newIdentity()
       expect((await putValue(peer, randomBytes(9))).status).toBe(201)
-      await lists(peer.id, 'default')
+      await banPeer(peer.id, 'default')
       const refused = await putValue(peer, randomBytes(9))
       const { error } = (await refused.json()) as { error: { code: string; message: string } }
       expect([refused.status, error.code]).toEqual([403, 'blacklisted'])
@@ -144,19 +144,19 @@ describe('a peer that an administrator has banned', () => {
   it('can join again after its blacklist entry is removed', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'taken-off']
-      await lists(peer, network)
+      await banPeer(peer, network)
       expect(await refusedFor(await RoomSocket.join('a room', peer, { network }))).toMatchObject({
         code: 'blacklisted',
       })
-      expect((await unlists(peer, network)).status).toBe(204)
-      expect((await unlists(peer, network)).body.error.code).toBe('no-such-listing')
+      expect((await unbanPeer(peer, network)).status).toBe(204)
+      expect((await unbanPeer(peer, network)).body.error.code).toBe('no-such-listing')
       await (await RoomSocket.join('another room', peer, { network })).welcomed()
     }))
 
   it('is refused by the room object itself, not only by the Worker', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'zero-trust']
-      await lists(peer, network)
+      await banPeer(peer, network)
       const headers = {
         Upgrade: 'websocket',
         'Sec-WebSocket-Protocol': SUBPROTOCOL,

@@ -7,7 +7,7 @@ import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { CLOSED } from '../../support/tokens.ts'
-import { listingOf } from './listings.edge.ts'
+import { findListing } from './listings.edge.ts'
 
 // Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an
 // offence.
@@ -33,7 +33,7 @@ it('the blacklist bans a peer for flooding after hundreds of refused requests', 
       }
     }
 
-    const listing = () => listingOf(peer)
+    const listing = () => findListing(peer)
     await asks(7 + REQUEST_REFUSALS_BURST)
     expect(await listing()).toBe(undefined)
     await asks(1)
@@ -51,5 +51,5 @@ it('on a closed edge, the blacklist stores nothing about a flooding caller that 
       expect((await ask('/v1/turn', { headers })).code).toBe('not-allowed')
     }
 
-    expect(await listingOf(peer)).toBe(undefined)
+    expect(await findListing(peer)).toBe(undefined)
   }))

@@ -5,11 +5,11 @@ import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cac
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { asAdmin } from '../../support/edge/admin.ts'
 
-export const lists = (peer: Uint8Array, network: string, more: object = {}) =>
+export const banPeer = (peer: Uint8Array, network: string, more: object = {}) =>
   asAdmin('POST', '/network/blacklist', { network, id: peerIdText(peer), reason: 'admin', ...more })
 
-export const listingOf = (peer: Uint8Array, network = 'default') =>
+export const findListing = (peer: Uint8Array, network = 'default') =>
   blacklistClient(env as never, network).listing(peer)
 
-export const unlists = (peer: Uint8Array, network: string) =>
+export const unbanPeer = (peer: Uint8Array, network: string) =>
   asAdmin('DELETE', `/network/blacklist/${peerIdText(peer)}?network=${network}`)

@@ -29,7 +29,7 @@ const MALLORY = idOf(1)
 const NOW = 1_000_000_000
 const DAY = 86_400_000
 
-const offends = (
+const reportOffences = (
   machine: BlacklistMachine,
   nowMs: number,
   counts: OffenceCounts,
@@ -37,7 +37,7 @@ const offends = (
 ) => machine.receive({ kind: 'offended', id, counts }, nowMs)
 const listed = (effects: readonly BlacklistEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'listed' ? [effect.listing] : []))
-const lists = (
+const banPeer = (
   machine: BlacklistMachine,
   nowMs: number,
   untilMs: number | null = null,
@@ -47,7 +47,7 @@ const lists = (
 describe('the blacklist machine', () => {
   it('bans a peer for one minute after a single flood', () => {
     const machine = new BlacklistMachine()
-    const [listing] = listed(offends(machine, NOW, { flooding: 1 }))
+    const [listing] = listed(reportOffences(machine, NOW, { flooding: 1 }))
     expect(listing).toEqual({
       id: MALLORY,
       reason: 'flooding',
@@ -65,14 +65,16 @@ describe('the blacklist machine', () => {
   it('halves the weight of small offences every ten minutes', () => {
     const machine = new BlacklistMachine()
     const slips = { malformed: 30 }
-    expect(listed(offends(machine, NOW, slips))).toEqual([])
-    expect(listed(offends(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS, slips))).toEqual([])
-    expect(listed(offends(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS + 1, slips))).toMatchObject([
-      { reason: 'malformed' },
-    ])
+    expect(listed(reportOffences(machine, NOW, slips))).toEqual([])
+    expect(listed(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS, slips))).toEqual([])
+    expect(
+      listed(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS + 1, slips)),
+    ).toMatchObject([{ reason: 'malformed' }])
     const behind = new BlacklistMachine()
-    offends(behind, NOW, slips)
-    expect(listed(offends(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 }))).toEqual([])
+    reportOffences(behind, NOW, slips)
+    expect(
+      listed(reportOffences(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 })),
+    ).toEqual([])
   })
 
   it('bans a repeat offender for longer each time, up to a day', () => {
@@ -80,7 +82,7 @@ describe('the blacklist machine', () => {
     let nowMs = NOW
 
     for (const termMs of [...LISTING_TERMS_MS, LISTING_TERMS_MS.at(-1) as number]) {
-      const [listing] = listed(offends(machine, nowMs, { flooding: 1 }))
+      const [listing] = listed(reportOffences(machine, nowMs, { flooding: 1 }))
       expect(listing?.untilMs).toBe(nowMs + termMs)
       nowMs += Math.min(termMs, DAY - 1)
 
@@ -91,30 +93,32 @@ describe('the blacklist machine', () => {
 
     // An administrator cuts the last ban short, so that the peer is banned more times than there
     // are entries in `LISTING_TERMS_MS`.
-    lists(machine, nowMs - DAY, nowMs - DAY + 5)
-    expect(listed(offends(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(nowMs + 5)
+    banPeer(machine, nowMs - DAY, nowMs - DAY + 5)
+    expect(listed(reportOffences(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(
+      nowMs + 5,
+    )
   })
 
   it('shortens the next ban by one step for each day without a ban', () => {
     const machine = new BlacklistMachine()
     for (let n = 0; n < 3; n++) {
-      offends(machine, NOW + n * 4_000_000, { flooding: 1 })
+      reportOffences(machine, NOW + n * 4_000_000, { flooding: 1 })
     }
 
     const lastMs = NOW + 2 * 4_000_000
     expect(machine.listing(MALLORY, lastMs)?.untilMs).toBe(lastMs + LISTING_TERMS_MS[2])
-    const [again] = listed(offends(machine, lastMs + DAY, { flooding: 1 }))
+    const [again] = listed(reportOffences(machine, lastMs + DAY, { flooding: 1 }))
     expect(again?.untilMs).toBe(lastMs + DAY + LISTING_TERMS_MS[2])
     const later = lastMs + DAY + 10 * DAY
-    expect(listed(offends(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(
+    expect(listed(reportOffences(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(
       later + LISTING_TERMS_MS[0],
     )
   })
 
   it('does not extend a ban for offences that are committed during the ban', () => {
     const machine = new BlacklistMachine()
-    offends(machine, NOW, { flooding: 1 })
-    expect(listed(offends(machine, NOW + 1, { flooding: 5 }))).toEqual([])
+    reportOffences(machine, NOW, { flooding: 1 })
+    expect(listed(reportOffences(machine, NOW + 1, { flooding: 5 }))).toEqual([])
     expect(machine.listing(MALLORY, NOW + 2)?.untilMs).toBe(NOW + 60_000)
   })
 
@@ -124,16 +128,16 @@ describe('the blacklist machine', () => {
     expect(listed(machine.receive({ kind: 'list', id: MALLORY, terms }, NOW))).toEqual([
       { id: MALLORY, source: 'admin', sinceMs: NOW, offences: {}, ...terms },
     ])
-    expect(listed(lists(machine, NOW))[0]).not.toHaveProperty('note')
-    expect(offends(machine, NOW + 1, { flooding: 9 })).toEqual([])
+    expect(listed(banPeer(machine, NOW))[0]).not.toHaveProperty('note')
+    expect(reportOffences(machine, NOW + 1, { flooding: 9 })).toEqual([])
     expect(machine.listing(MALLORY, NOW + 1_000 * DAY)).toMatchObject({ source: 'admin' })
-    lists(machine, NOW, NOW + 5)
+    banPeer(machine, NOW, NOW + 5)
     expect(machine.listing(MALLORY, NOW + 5)).toBeUndefined()
   })
 
   it('forgets the earlier bans of a peer when its entry is removed', () => {
     const machine = new BlacklistMachine()
-    offends(machine, NOW, { flooding: 1 })
+    reportOffences(machine, NOW, { flooding: 1 })
     expect(machine.receive({ kind: 'unlist', id: MALLORY }, NOW + 1)).toEqual([
       { kind: 'unlisted', id: MALLORY },
       { kind: 'forget', id: MALLORY },
@@ -142,22 +146,27 @@ describe('the blacklist machine', () => {
     expect(machine.receive({ kind: 'unlist', id: MALLORY }, NOW + 2)).toEqual([
       { kind: 'notListed', id: MALLORY },
     ])
-    expect(listed(offends(machine, NOW + 3, { flooding: 1 }))[0]?.untilMs).toBe(NOW + 3 + 60_000)
+    expect(listed(reportOffences(machine, NOW + 3, { flooding: 1 }))[0]?.untilMs).toBe(
+      NOW + 3 + 60_000,
+    )
   })
 })
 
 describe('the storage of the blacklist machine', () => {
   it('restores banned peers from storage, and stores nothing for a minor offence', () => {
     const machine = new BlacklistMachine()
-    expect(offends(machine, NOW, { malformed: 1 })).toEqual([])
-    const kept = offends(machine, NOW, { flooding: 1 }).flatMap((effect) =>
+    expect(reportOffences(machine, NOW, { malformed: 1 })).toEqual([])
+    const kept = reportOffences(machine, NOW, { flooding: 1 }).flatMap((effect) =>
       effect.kind === 'store' ? [JSON.parse(JSON.stringify(effect.offender)) as Offender] : [],
     )
-    expect(lists(machine, NOW, null, idOf(2)).map(({ kind }) => kind)).toEqual(['listed', 'store'])
+    expect(banPeer(machine, NOW, null, idOf(2)).map(({ kind }) => kind)).toEqual([
+      'listed',
+      'store',
+    ])
     machine.receive({ kind: 'unlist', id: idOf(2) }, NOW)
     const again = new BlacklistMachine(kept)
     expect(again.listings(NOW)).toEqual(machine.listings(NOW))
-    expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(
+    expect(listed(reportOffences(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(
       NOW + 60_000 + 600_000,
     )
   })
@@ -165,10 +174,11 @@ describe('the storage of the blacklist machine', () => {
   it('evicts the peers with the oldest offences first when it is full, and evicts previously banned peers last', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
-    const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
+    const slips = (id?: PeerId) =>
+      listed(reportOffences(machine, NOW, { malformed: 18 }, id)).length
 
     for (let n = 3; n > 0; n--) {
-      offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
+      reportOffences(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
     }
 
     expect([one, other, one, third].map(slips)).toEqual([0, 0, 0, 0])
@@ -176,8 +186,8 @@ describe('the storage of the blacklist machine', () => {
     // Both peers are now reported for the third time, but the machine has forgotten the earlier
     // reports about `other`.
     expect([slips(one), slips(other), slips(other)]).toEqual([1, 0, 0])
-    offends(machine, NOW, { flooding: 1 }, third)
-    expect(offends(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({
+    reportOffences(machine, NOW, { flooding: 1 }, third)
+    expect(reportOffences(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({
       kind: 'forget',
       id: struck,
     })
@@ -186,35 +196,35 @@ describe('the storage of the blacklist machine', () => {
   it('restores every ban made by an administrator, even if there are more than its capacity allows', () => {
     const before = new BlacklistMachine()
     const kept = [1, 2].flatMap((n) =>
-      lists(before, NOW, null, idOf(n)).flatMap((effect) =>
+      banPeer(before, NOW, null, idOf(n)).flatMap((effect) =>
         effect.kind === 'store' ? [effect.offender] : [],
       ),
     )
 
     const machine = new BlacklistMachine(kept, 1)
-    lists(machine, NOW, null, idOf(1))
+    banPeer(machine, NOW, null, idOf(1))
     expect(machine.listings(NOW)).toHaveLength(2)
   })
 
   it('evicts the least serious offenders when it is full, and never evicts a ban by an administrator', () => {
     const machine = new BlacklistMachine([], 3)
-    lists(machine, NOW, null, idOf(10))
-    offends(machine, NOW, { flooding: 1 }, idOf(11))
+    banPeer(machine, NOW, null, idOf(10))
+    reportOffences(machine, NOW, { flooding: 1 }, idOf(11))
 
     for (let n = 20; n < 40; n++) {
-      offends(machine, NOW, { malformed: 1 }, idOf(n))
+      reportOffences(machine, NOW, { malformed: 1 }, idOf(n))
     }
 
     expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(11)])
     expect(
-      offends(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget'),
+      reportOffences(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget'),
     ).toBe(false)
-    lists(machine, NOW, null, idOf(13))
+    banPeer(machine, NOW, null, idOf(13))
     expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(12), idOf(13)])
-    lists(machine, NOW, null, idOf(14))
-    expect(lists(machine, NOW, null, idOf(15))).toEqual([{ kind: 'full' }])
+    banPeer(machine, NOW, null, idOf(14))
+    expect(banPeer(machine, NOW, null, idOf(15))).toEqual([{ kind: 'full' }])
     expect(machine.listings(NOW)).toHaveLength(3)
-    expect(listed(lists(machine, NOW, NOW + 9, idOf(14)))).toHaveLength(1)
+    expect(listed(banPeer(machine, NOW, NOW + 9, idOf(14)))).toHaveLength(1)
   })
 })
 

@@ -17,7 +17,7 @@ import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { administered } from '../../support/edge/admin.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { bidForPass } from '../../support/passes.ts'
-import { lists } from './listings.edge.ts'
+import { banPeer } from './listings.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
@@ -90,7 +90,7 @@ it('an existing pass is accepted while the blacklist cannot be read', () =>
 it('a banned peer is still refused while the blacklist cannot be read', () =>
   administered(async () => {
     const peer = newPeer()
-    await lists(peer, 'unjudged-listed')
+    await banPeer(peer, 'unjudged-listed')
     await withoutBlacklists(async () => {
       const socket = await RoomSocket.join('unjudged', peer, { network: 'unjudged-listed' })
       expect((await refusedFor(socket)).code).toBe('blacklisted')
@@ -103,7 +103,7 @@ it('a banned peer is refused a pass, and the error says when the ban ends', () =
       const key = newKey()
       expect((await asksForPass('judged', key)).status).toBe(200)
       const { bid } = await asksForPass('judged', key)
-      await lists(bid.subject, 'judged', { untilMs: 4_000_000_000_000 })
+      await banPeer(bid.subject, 'judged', { untilMs: 4_000_000_000_000 })
       const { status, body } = await asksForPass('judged', key)
       expect([status, body.error?.code]).toEqual([403, 'blacklisted'])
       expect(body.error?.message).toContain('until 2096-10-02T07:06:40.000Z')

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { hostileFrames } from '../../support/compat/attacks.ts'
 import { attack } from '../../support/compat/shared-runs.ts'
-import { diesOf } from '../../support/compat/wire.ts'
+import { crashesOnFrame } from '../../support/compat/wire.ts'
 import { PEER_SERVER, wire } from './library.ts'
 
 it('hostile frames do not disturb honest clients', async () => {
@@ -12,5 +12,5 @@ it('hostile frames do not disturb honest clients', async () => {
 })
 
 it('the original PeerServer crashes on a single malformed frame', async () => {
-  expect(await diesOf(PEER_SERVER, '/peerjs?key=peerjs&id=mallory&token=t', '{')).toBe(true)
+  expect(await crashesOnFrame(PEER_SERVER, '/peerjs?key=peerjs&id=mallory&token=t', '{')).toBe(true)
 })

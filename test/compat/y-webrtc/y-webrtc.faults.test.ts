@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { hostileFrames, slowReaders } from '../../support/compat/attacks.ts'
 import { attack } from '../../support/compat/shared-runs.ts'
-import { diesOf } from '../../support/compat/wire.ts'
+import { crashesOnFrame } from '../../support/compat/wire.ts'
 import { wire, Y_WEBRTC_SERVER } from './library.ts'
 
 it('hostile frames do not disturb honest clients', async () => {
@@ -16,5 +16,5 @@ it('drops the frames for a subscriber that stops reading', async () => {
 })
 
 it('the original server crashes on a single malformed frame', async () => {
-  expect(await diesOf(Y_WEBRTC_SERVER, '/', '{')).toBe(true)
+  expect(await crashesOnFrame(Y_WEBRTC_SERVER, '/', '{')).toBe(true)
 })

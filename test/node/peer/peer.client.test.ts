@@ -12,7 +12,7 @@ import { openDocument } from '../../../client/documents/index.ts'
 import { type KeepRequest, startPeer } from '../../../client/node/peer/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
-import { encodeFrame, keyOf, tryDecodeFrame } from '../../../protocol/connections/frames.ts'
+import { encodeFrame, toEndpointKey, tryDecodeFrame } from '../../../protocol/connections/frames.ts'
 import { newRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { openNode, transportsOf } from '../peers.ts'
@@ -150,7 +150,7 @@ it.each([
       })
     }
 
-    const to = keyOf(getFeatureHost(bob, 'connections').self)
+    const to = toEndpointKey(getFeatureHost(bob, 'connections').self)
     const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
     await getFeatureHost(alice, 'connections').peers.send(
       getFeatureHost(peer.waypost, 'connections').self,

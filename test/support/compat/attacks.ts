@@ -59,7 +59,7 @@ class Conversation {
       this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text),
     )
 
-    if (!(await Promise.race([arrives(to, text), setTimeout(20_000, false, { ref: false })]))) {
+    if (!(await Promise.race([waitForText(to, text), setTimeout(20_000, false, { ref: false })]))) {
       throw new Error(
         `honest ${text} was lost. Close reasons: ${from.closeReason}, ${to.closeReason}`,
       )
@@ -184,11 +184,11 @@ function survives(
     socket.send(frame)
   }
 
-  return arrives(socket, text)
+  return waitForText(socket, text)
 }
 
 /** Resolves to false if the socket closes first. */
-function arrives(socket: RawSocket, text: string): Promise<boolean> {
+function waitForText(socket: RawSocket, text: string): Promise<boolean> {
   return socket
     .until(() => socket.texts.some((each) => each.includes(text)))
     .then(

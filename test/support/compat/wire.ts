@@ -63,7 +63,7 @@ export async function startOriginal(script: string): Promise<OriginalServer> {
   logStreams(child.stderr)
   process.once('exit', () => child.kill('SIGKILL'))
 
-  while (!(await listens(port))) {
+  while (!(await isListening(port))) {
     if (child.exitCode !== null) {
       throw new Error(`${script} ended with ${child.exitCode}`)
     }
@@ -74,7 +74,7 @@ export async function startOriginal(script: string): Promise<OriginalServer> {
   return { port, process: child }
 }
 
-async function listens(port: number): Promise<boolean> {
+async function isListening(port: number): Promise<boolean> {
   const tcp = connect(port, '127.0.0.1')
   return once(tcp, 'connect')
     .then(
@@ -85,7 +85,11 @@ async function listens(port: number): Promise<boolean> {
 }
 
 /** Resolves to true if this frame from a single client crashes the server's process. */
-export async function diesOf(script: string, path: string, frame: string): Promise<boolean> {
+export async function crashesOnFrame(
+  script: string,
+  path: string,
+  frame: string,
+): Promise<boolean> {
   const server = await startOriginal(script)
   const socket = new WebSocket(`ws://127.0.0.1:${server.port}${path}`)
   await once(socket, 'open')
