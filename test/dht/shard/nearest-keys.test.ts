@@ -4,14 +4,14 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  bitsOf,
   compareBytes,
   compareDistance,
   hasPrefix,
-  keyBelow,
+  keyWithPrefix,
+  leadingBits,
   sharedBits,
 } from '../../../protocol/dht/key-space.ts'
-import { nearest } from '../../../protocol/dht/shard/record-view.ts'
+import { nearestKeys } from '../../../protocol/dht/shard/nearest-keys.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 import { cases } from '../../support/cases.ts'
 import { keyOf } from '../sample-records.ts'
@@ -60,7 +60,7 @@ describe('nearest-key search', () => {
           const wanted = all
             .filter((each) => hasPrefix(below, each))
             .sort((a, b) => compareDistance(a, b, target))
-          expect(nearest(below, target, limit, scan).map((each) => each.join())).toEqual(
+          expect(nearestKeys(below, target, limit, scan).map((each) => each.join())).toEqual(
             wanted.slice(0, limit).map((each) => each.join()),
           )
         },
@@ -72,7 +72,7 @@ describe('nearest-key search', () => {
   it('reads only a few more keys than it returns', () => {
     const { scan, seen } = scanOf(Array.from({ length: 2_000 }, (_, at) => keyOf(at, '0101')))
     for (let at = 0; at < 10; at++) {
-      expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
+      expect(nearestKeys('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
     }
 
     expect(seen.keys / 10).toBeLessThan(180)
@@ -83,9 +83,9 @@ describe('keyBelow()', () => {
   it('combines the leading bits of one key with the remaining bits of another', () => {
     fc.assert(
       fc.property(key, key, fc.integer({ min: 0, max: 256 }), (a, b, bits) => {
-        const mixed = keyBelow(a, bits, b)
+        const mixed = keyWithPrefix(a, bits, b)
         expect(sharedBits(a, mixed)).toBeGreaterThanOrEqual(bits)
-        expect(bitsOf(mixed, 256)).toBe(bitsOf(a, bits) + bitsOf(b, 256).slice(bits))
+        expect(leadingBits(mixed, 256)).toBe(leadingBits(a, bits) + leadingBits(b, 256).slice(bits))
       }),
     )
   })

@@ -2,7 +2,7 @@
 // SQLite in a Durable Object. Each test gets a new store and uses it synchronously.
 
 import { describe, expect, it } from 'vitest'
-import { compareBytes, firstBelow, keyBelow } from '../../../protocol/dht/key-space.ts'
+import { compareBytes, keyWithPrefix, lowestKey } from '../../../protocol/dht/key-space.ts'
 import type {
   ProviderRow,
   RecordRow,
@@ -12,13 +12,13 @@ import type {
 import { SLOTS } from '../../../protocol/dht/shard/types.ts'
 import { keyOf, noise, peerOf } from '../sample-records.ts'
 
-export interface Shelf {
+export interface StoreFixture {
   readonly store: ShardStore
   /** Returns a store over the same data, as after a restart. */
   again(): ShardStore
 }
 
-export type OnShelf = (test: (shelf: Shelf) => void) => void | Promise<void>
+export type WithStore = (test: (fixture: StoreFixture) => void) => void | Promise<void>
 
 const NOW_MS = 1_764_000_000_000
 
@@ -86,12 +86,14 @@ function round(store: ShardStore, rows: number, nowMs: number) {
   return all
 }
 
-type Tests = Readonly<Record<string, (shelf: Shelf) => void>>
+type Tests = Readonly<Record<string, (fixture: StoreFixture) => void>>
 
 const TESTS: Tests = {
   'starts empty, and is not created by reads': ({ store, again }) => {
     expect(store.record('name', keyOf(1))).toBeUndefined()
-    expect(store.announced(firstBelow(''), keyBelow(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual([])
+    expect(store.announced(lowestKey(''), keyWithPrefix(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual(
+      [],
+    )
     expect(store.provider(keyOf(1), peerOf(1))).toBeUndefined()
     expect(store.providers(keyOf(1))).toEqual([])
     expect(store.head(noise('head', 32))).toBeUndefined()
@@ -306,10 +308,10 @@ const TESTS: Tests = {
   },
 }
 
-export function shardStoreCompliance(name: string, onShelf: OnShelf): void {
+export function shardStoreCompliance(name: string, withStore: WithStore): void {
   describe(`shard store: ${name}`, () => {
     for (const [what, test] of Object.entries(TESTS)) {
-      it(what, () => onShelf(test))
+      it(what, () => withStore(test))
     }
   })
 }
