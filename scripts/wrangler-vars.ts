@@ -50,7 +50,7 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
  */
 export function invalidSettings(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const meantForEdge = Object.entries(vars).filter(
-    ([name]) => name in SETTINGS || mistakeIn(name) !== undefined,
+    ([name]) => name in SETTINGS || mistakeIn(name, vars) !== undefined,
   )
 
   return problemsInVars(Object.fromEntries(meantForEdge))
@@ -72,7 +72,7 @@ const FIXED_LIMITS = [
 ]
 
 /** Returns an error message if the name is not a setting, but was probably meant as one. */
-function mistakeIn(name: string): string | undefined {
+function mistakeIn(name: string, vars: object = {}): string | undefined {
   if (name in SETTINGS) {
     return undefined
   }
@@ -81,13 +81,15 @@ function mistakeIn(name: string): string | undefined {
     return `${name} is fixed, and cannot be set`
   }
 
-  const similar = Object.keys(SETTINGS).find((setting) =>
-    isOneTypoApart(name.toUpperCase(), setting),
+  // An application may have a var such as ORIGIN. If it sets ORIGINS too, it has not confused them.
+  const similar = Object.keys(SETTINGS).find(
+    (setting) => !(setting in vars) && isOneTypoApart(name.toUpperCase(), setting),
   )
-  return (
-    similar &&
-    `${name} is no setting of this edge; write ${similar}, or give your own var a less similar name`
-  )
+  if (similar === undefined) {
+    return undefined
+  }
+
+  return `${name} is no setting of this edge; write ${similar}, or set ${similar} too if ${name} is your own var`
 }
 
 /** Finds a letter that is missing, extra, wrong, or swapped with its neighbour. */
@@ -106,7 +108,7 @@ export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEA
 
 /** Checks all settings and secrets of `waypost serve`. */
 export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
-  const mistakes = Object.keys(vars).flatMap((name) => mistakeIn(name) ?? [])
+  const mistakes = Object.keys(vars).flatMap((name) => mistakeIn(name, vars) ?? [])
   const invalid = [...mistakes, ...problemsIn(SETTINGS, vars)]
   if (invalid.length > 0) {
     return invalid.map(withoutWranglerAdvice)

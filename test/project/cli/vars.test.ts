@@ -41,6 +41,7 @@ describe('the vars of a configuration file', () => {
     "tells an application's own vars from misspelt settings and fixed limits (%#)",
     (check) => {
       expect(check({ APP_ORIGIN: 'https://app.example', DATABASE_URL: 'db' })).toEqual([])
+      expect(check({ ORIGIN: 'mine', ORIGINS: 'https://app.example' })).toEqual([])
       expect(check({ ORIGIN: '', ORIGNIS: '', origins: '', MAILBOX_BYTES_MAX: 1 })).toEqual([
         expect.stringContaining('ORIGIN is no setting of this edge; write ORIGINS'),
         expect.stringContaining('ORIGNIS is no setting of this edge; write ORIGINS'),

@@ -4,5 +4,19 @@ import { allowLimitOverrides } from '../limit-overrides.ts'
 
 allowLimitOverrides()
 
-export * from '../../../workers/index.ts'
-export { default } from '../../../workers/index.ts'
+export {
+  AgreementLog,
+  BackendMember,
+  DhtShard,
+  DocumentLog,
+  default,
+  PeerjsShard,
+  RelayMailbox,
+  ServiceObject,
+  SignalingRoom,
+  TopicRelay,
+  Tracker,
+  TunnelInbox,
+  YWebrtcHub,
+  YWebsocketRoom,
+} from '../../../workers/index.ts'
