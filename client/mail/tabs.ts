@@ -1,6 +1,6 @@
-// Connects the tabs of one identity. One of them is the leader (election.ts), which owns the mailbox
-// connection, the outbox and the encryption keys. It sends messages on behalf of the other tabs,
-// and forwards received messages to them. In Node, the "tabs" are the clients that share a
+// Connects the tabs of one identity. One of them is the leader (election.ts), which owns the
+// mailbox connection, the outbox and the encryption keys. It sends messages on behalf of the other
+// tabs, and forwards received messages to them. In Node, the "tabs" are the clients that share a
 // directory, in any number of processes (processes.ts).
 
 import { type FeatureHost, loadCode } from '../core/index.ts'

@@ -1,5 +1,6 @@
-// Runs the queue of messages to users who could not be looked up yet (protocol/mail/unaddressed.ts).
-// It stores the messages, asks the directory, and passes them on to the outbox.
+// Runs the queue of messages to users who could not be looked up yet
+// (protocol/mail/unaddressed.ts). It stores the messages, asks the directory, and passes them on to
+// the outbox.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
