@@ -5,11 +5,11 @@ import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
-import { rootOf } from '../../protocol/dht/key-space.ts'
+import { rootPrefix } from '../../protocol/dht/key-space.ts'
 import { ask, newAddress } from '../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
-import { announces, cidText, newPeer, RECORD_TYPE, randomBytes } from './http.edge.ts'
+import { cidText, newPeer, RECORD_TYPE, randomBytes, signAnnouncement } from './http.edge.ts'
 
 const WEUR = { continent: 'EU', longitude: '2' }
 const APAC = { continent: 'AS', longitude: '100' }
@@ -24,7 +24,13 @@ async function announce(
     Authorization: `Bearer ${await passFor(as.id, { network })}`,
     'Content-Type': RECORD_TYPE,
   }
-  const init = { method: 'PUT', headers, body: (await announces(peer)).bytes as never, from, cf }
+  const init = {
+    method: 'PUT',
+    headers,
+    body: (await signAnnouncement(peer)).bytes as never,
+    from,
+    cf,
+  }
 
   return (
     (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
@@ -49,7 +55,9 @@ it("charges an announcement to the quota of the sender's IP address, whichever p
   deployedWith({ TEST_DHT_ADDRESS_RECORDS: 1 }, async () => {
     // With 17 peers and 16 shards, at least two peers share a shard.
     const peers = await Promise.all(Array.from({ length: 17 }, newPeer))
-    const shards = peers.map(({ id }) => peers.filter((other) => rootOf(other.id) === rootOf(id)))
+    const shards = peers.map(({ id }) =>
+      peers.filter((other) => rootPrefix(other.id) === rootPrefix(id)),
+    )
     const [first, second] = shards.find(({ length }) => length > 1) as [Identity, Identity]
     const from = newAddress()
     expect(await announce('quota', first, { from })).toBe('stored')

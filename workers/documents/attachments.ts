@@ -3,7 +3,7 @@
 // download the reference is enough, so that it also works in a message.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
-import { ACCESS_KEY_HEADER, attachmentAt } from '../../protocol/attachments/service.ts'
+import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -41,7 +41,8 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
   const { logObjectName, getLog } = document
   const { put, get, delete: remove } = ATTACHMENT_ROUTES
 
-  const getAttachment = (c: EdgeContext) => attachmentAt(c.env, logObjectName(c), attachmentId(c))
+  const requestedAttachment = (c: EdgeContext) =>
+    getAttachment(c.env, logObjectName(c), attachmentId(c))
   const inDocument = (route: Required<Pick<Route, 'path' | 'query'>>) => ({
     access: document.access,
     path: { ...document.path, ...route.path },
@@ -58,7 +59,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       async handler(c) {
         const refusal =
           (await refuseUnlessWriter(c, getLog(c))) ??
-          (await putChunk(c, getAttachment(c), UPLOAD_LIFETIME_MS))
+          (await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS))
         if (refusal !== undefined) {
           return refusal
         }
@@ -79,7 +80,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       summary: "Download a chunk of a document's attachment",
       async handler(c) {
         if (await getLog(c).isReadable()) {
-          return readChunk(c, getAttachment(c))
+          return readChunk(c, requestedAttachment(c))
         }
 
         const advice = 'its attachments are gone too, unless the deletion is undone'

@@ -8,7 +8,7 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
-import { treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
+import { buildMerkleTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import {
   isProvided,
   type ProviderListOptions,
@@ -58,7 +58,7 @@ async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {
   return list
 }
 
-const judged = async (bytes: Uint8Array, nowMs = NOW) => {
+const verdictFor = async (bytes: Uint8Array, nowMs = NOW) => {
   const list = await verifyProvided(suite, bytes, nowMs)
   return typeof list === 'string' ? list : 'provided'
 }
@@ -66,7 +66,7 @@ const judged = async (bytes: Uint8Array, nowMs = NOW) => {
 /** Returns a list with a valid signature, even if its fields are invalid. */
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
-  const { root } = treeOf(sorted)
+  const { root } = buildMerkleTree(sorted)
   const covered = signedBytesOfList(
     { ...HOW, count: sorted.length, root, ...terms },
     by.key.publicKey,
@@ -106,9 +106,9 @@ describe('provider list', () => {
     expect(digest(three)).toMatchInlineSnapshot(
       `"5447 e289a1c2f01eae1706c35a21fc74f09633822ea03a89fffefead8d33f0e309be 57504b310001000001a3185c50000001..0ac11174d6e068bd"`,
     )
-    expect(hex(treeOf(keys.slice(0, 3).toSorted(compareBytes)).root)).toMatchInlineSnapshot(
-      `"d1b8bf1502d3eee335ac3ca693e6d34acd318f4c6c23b8ad597d61bd411aa38b"`,
-    )
+    expect(
+      hex(buildMerkleTree(keys.slice(0, 3).toSorted(compareBytes)).root),
+    ).toMatchInlineSnapshot(`"d1b8bf1502d3eee335ac3ca693e6d34acd318f4c6c23b8ad597d61bd411aa38b"`)
   })
 
   it('must have between 1 and 1,024 distinct 32-byte keys', async () => {
@@ -127,12 +127,12 @@ describe('provider list', () => {
 
   it('is valid from ten minutes before its creation until it expires, at most a day later', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
-    expect(await judged(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
-    expect(await judged(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
-    expect(await judged(bytes, NOW + 3_599_999)).toBe('provided')
-    expect(await judged(bytes, NOW + 3_600_000)).toBe('expired')
-    expect(await judged(await forged({ ttlSeconds: 86_401 }))).toBe('expired')
-    expect(await judged(await forged({ ttlSeconds: 59 }))).toBe('expired')
+    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
+    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
+    expect(await verdictFor(bytes, NOW + 3_599_999)).toBe('provided')
+    expect(await verdictFor(bytes, NOW + 3_600_000)).toBe('expired')
+    expect(await verdictFor(await forged({ ttlSeconds: 86_401 }))).toBe('expired')
+    expect(await verdictFor(await forged({ ttlSeconds: 59 }))).toBe('expired')
   })
 
   it('is refused if a field was altered', async () => {
@@ -151,28 +151,32 @@ describe('provider list', () => {
 
     for (const [what, where] of Object.entries(at)) {
       const altered = patched(bytes, where, Uint8Array.of((bytes[where] ?? 0) ^ 1))
-      expect([what, await judged(altered)]).toEqual([what, 'wrong-signature'])
+      expect([what, await verdictFor(altered)]).toEqual([what, 'wrong-signature'])
     }
 
-    expect(await judged(flipped(bytes, 8 * bytes.length - 1))).toBe('wrong-key')
-    expect(await judged(bytes.subarray(0, -1))).toBe('malformed')
-    expect(await judged(Uint8Array.from([...bytes, 0]))).toBe('malformed')
-    expect(await judged(new Uint8Array(40_000))).toBe('too-large')
-    expect(await judged(new Uint8Array())).toBe('malformed')
+    expect(await verdictFor(flipped(bytes, 8 * bytes.length - 1))).toBe('wrong-key')
+    expect(await verdictFor(bytes.subarray(0, -1))).toBe('malformed')
+    expect(await verdictFor(Uint8Array.from([...bytes, 0]))).toBe('malformed')
+    expect(await verdictFor(new Uint8Array(40_000))).toBe('too-large')
+    expect(await verdictFor(new Uint8Array())).toBe('malformed')
   })
 
   it('is refused if its root or its count does not match its keys', async () => {
     const two = keys.slice(0, 2)
-    expect(await judged(await forged({}))).toBe('provided')
-    expect(await judged(await forged({ root: treeOf(keys.slice(0, 3)).root }))).toBe('wrong-key')
-    expect(await judged(await forged({ count: 3 }))).toBe('malformed')
+    expect(await verdictFor(await forged({}))).toBe('provided')
+    expect(await verdictFor(await forged({ root: buildMerkleTree(keys.slice(0, 3)).root }))).toBe(
+      'wrong-key',
+    )
+    expect(await verdictFor(await forged({ count: 3 }))).toBe('malformed')
     const unsorted = two.toSorted(compareBytes).toReversed()
-    expect(await judged(encodeList((await forged({})).slice(0, -64), unsorted))).toBe('malformed')
+    expect(await verdictFor(encodeList((await forged({})).slice(0, -64), unsorted))).toBe(
+      'malformed',
+    )
   })
 
   it('is refused if it was signed with another signature context, and is attributed to the peer that signed it', async () => {
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
-      const reason = await judged(await forged({}, keys.slice(0, 2), ann, context))
+      const reason = await verdictFor(await forged({}, keys.slice(0, 2), ann, context))
       expect([what, reason]).toEqual([what, what === 'SIGN_LIST' ? 'provided' : 'wrong-signature'])
     }
 
