@@ -6,18 +6,17 @@ import type { OpenAgreement } from './open-agreement.ts'
 
 export type AgreementAccess = ReturnType<OpenAgreement['access']>
 
-export const accesses = new WeakMap<object, AgreementAccess>()
+/** Maps each handle that `openAgreement` has returned to its interface for features. */
+export const accessByHandle = new WeakMap<object, AgreementAccess>()
 
-/**
- * For features only. `caller` names the public function in the error message.
- */
-export function agreementAccessOf(agreement: object, caller: string): AgreementAccess {
-  const access = accesses.get(agreement)
-  if (access !== undefined) {
-    return access
+/** For features only. `caller` names the public function in the error message. */
+export function getAgreementAccess(agreement: object, caller: string): AgreementAccess {
+  const access = accessByHandle.get(agreement)
+  if (access === undefined) {
+    throw new TypeError(
+      `${caller}: the first argument must be an agreement, from await openAgreement()`,
+    )
   }
 
-  throw new TypeError(
-    `${caller}: the first argument must be an agreement, from await openAgreement()`,
-  )
+  return access
 }

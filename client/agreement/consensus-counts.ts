@@ -27,7 +27,7 @@ class ConsensusCounts {
   }
 }
 
-export const consensusCountsOf = oncePer((host: FeatureHost) => {
+export const getConsensusCounts = oncePer((host: FeatureHost) => {
   const counts = new ConsensusCounts()
   extendCore(host, { takeConsensusCounts: () => counts.take() })
   return counts

@@ -21,13 +21,13 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getEdges, getLinks, openSuite, subtleFor } from '../core/internals.ts'
-import { accesses } from './access.ts'
+import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembership, checkVoterCount } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
-import { isPeerList, proposalOf } from './proposals.ts'
+import { isPeerList, toProposal } from './proposals.ts'
 
-export { type AgreementAccess, agreementAccessOf } from './access.ts'
+export { type AgreementAccess, getAgreementAccess } from './access.ts'
 export type {
   Agreement,
   AgreementEvents,
@@ -51,14 +51,16 @@ type AnyRoom = Pick<Room, 'name' | keyof Handle>
  * agreement.on('decision', ({ key, value }) => console.log(key, value))
  */
 export async function openAgreement<Value = unknown>(
-  of: AnyRoom | Waypost,
+  target: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
-  checkAgreementOptions(options as AgreementOptions)
-  const isClient = typeof (of as Waypost | undefined)?.join === 'function'
-  const room = isClient ? undefined : (of as AnyRoom)
-  const access = isClient ? undefined : getApplicationRoom(of as AnyRoom, 'openAgreement')
-  const host = getFeatureHost(access?.waypost ?? of, 'agreement')
+  const untypedOptions = options as AgreementOptions
+  checkAgreementOptions(untypedOptions)
+
+  const isClient = typeof (target as Waypost | undefined)?.join === 'function'
+  const room = isClient ? undefined : (target as AnyRoom)
+  const access = isClient ? undefined : getApplicationRoom(target as AnyRoom, 'openAgreement')
+  const host = getFeatureHost(access?.waypost ?? target, 'agreement')
   const name = room?.name ?? NETWORK_ROOM
 
   return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
@@ -68,31 +70,17 @@ export async function openAgreement<Value = unknown>(
     limits: options,
     parent: room,
     create: async (resource) => {
-      const tag = access?.password === undefined ? '' : await tagOf(host, name, access.password)
+      const password = access?.password
+      const tag = password === undefined ? '' : await derivePasswordTag(host, name, password)
       resource.closed.throwIfAborted()
 
       const scope = access === undefined ? networkScope(host) : roomScope(access)
-      const agreement = new OpenAgreement(
-        host,
-        { ...scope, tag },
-        options as AgreementOptions,
-        resource,
-      )
+      const agreement = new OpenAgreement(host, { ...scope, tag }, untypedOptions, resource)
 
-      agreementsOf(host).add(agreement)
-      resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
-      resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) => {
-        const cause = agreement.edge.cause as WaypostError | undefined
-        const problem = `opening the agreement took more than ${timeoutMs} ms`
-        return cause
-          ? new WaypostError('timeout', `${problem} (${cause.message})`, {
-              cause,
-              hint: cause.hint,
-            })
-          : new WaypostError('timeout', problem, {
-              hint: 'A long history needs a larger `timeoutMs`.',
-            })
-      }
+      getOpenAgreements(host).add(agreement)
+      resource.closed.addEventListener('abort', () => getOpenAgreements(host).delete(agreement))
+      resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
+        openTimeoutError(timeoutMs, agreement.edge.cause as WaypostError | undefined)
 
       return agreement.start()
     },
@@ -106,14 +94,11 @@ export async function openAgreement<Value = unknown>(
       }
 
       agreement.updateState()
-      const api = await agreement.api(options as AgreementOptions, handle)
-      accesses.set(api, agreement.access())
 
-      return handle.guard(api, {
-        propose: 2,
-        updateMembers: 1,
-        moveVoteHere: 0,
-      })
+      const api = await agreement.api(untypedOptions, handle)
+      accessByHandle.set(api, agreement.access())
+
+      return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
     },
   }) as Promise<Agreement<Value>>
 }
@@ -142,7 +127,7 @@ export async function verifyDecision<Value = unknown>(
   }
 
   return {
-    ...proposalOf(certificate.vertex),
+    ...toProposal(certificate.vertex),
     number: certificate.number,
   } as VerifiedDecision<Value>
 }
@@ -163,7 +148,7 @@ function checkAgreementOptions(options: AgreementOptions): void {
     checkVoterCount(validators ?? members)
   }
 
-  if (typeof (options.approve ?? checkId) !== 'function') {
+  if (options.approve != null && typeof options.approve !== 'function') {
     throw new TypeError('openAgreement: approve must be a function')
   }
 }
@@ -174,7 +159,18 @@ function checkId(what: string, id: unknown): void {
   }
 }
 
-async function tagOf(
+/** `cause` is the reason why the socket to the edge is not connected, if it is known. */
+function openTimeoutError(timeoutMs: number, cause: WaypostError | undefined): WaypostError {
+  const problem = `opening the agreement took more than ${timeoutMs} ms`
+  if (cause) {
+    return new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
+  }
+
+  const hint = 'A long history needs a larger `timeoutMs`.'
+  return new WaypostError('timeout', problem, { hint })
+}
+
+async function derivePasswordTag(
   { suite, self }: FeatureHost,
   room: string,
   password: string,
@@ -219,12 +215,22 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   }
 }
 
-/** The open agreements of each client. */
-const agreementsOf = oncePer((host: FeatureHost) => {
+/** Returns a client's open agreements, all of which get its messages and link changes. */
+const getOpenAgreements = oncePer((host: FeatureHost) => {
   const open = new Set<OpenAgreement>()
-  const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)
-  host.peers.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
-  getLinks(host).onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
+
+  host.peers.onMessage((from, bytes) => {
+    for (const agreement of [...open]) {
+      agreement.receive(from, bytes)
+    }
+  })
+
+  const updateStates = () => {
+    for (const agreement of [...open]) {
+      agreement.updateState()
+    }
+  }
+  getLinks(host).onChange(oncePerMicrotask(updateStates))
 
   return open
 })

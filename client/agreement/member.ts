@@ -32,7 +32,7 @@ import {
   setAlarm,
   storageBelow,
 } from '../core/index.ts'
-import { consensusCountsOf } from './consensus-counts.ts'
+import { getConsensusCounts } from './consensus-counts.ts'
 
 /**
  * Maximum number of frames from one peer that may wait for verification in a client. Further frames
@@ -40,7 +40,8 @@ import { consensusCountsOf } from './consensus-counts.ts'
  */
 const UNCHECKED_FRAMES_MAX = 64
 
-export type Report =
+/** The effects and messages that the member passes on to its owner. */
+export type MemberReport =
   | Extract<
       MemberEffect,
       { kind: 'requestApproval' | 'withdraw' | 'decided' | 'closed' | 'accuse' }
@@ -51,7 +52,7 @@ export interface MemberOwner {
   /** The other endpoints in the room. */
   endpoints(): readonly Endpoint[]
   send(to: Endpoint | typeof EDGE, bytes: Uint8Array): void
-  report(report: Report): void
+  report(report: MemberReport): void
   /** Resolves to true if the name, which comes from `Ledger.deviceOf`, refers to this device. */
   isThisDevice(device: string): Promise<boolean>
   /** A task failed, most likely a storage write. The member has stopped voting. */
@@ -63,18 +64,20 @@ export interface MemberOwner {
 /** The stored form of a `VotingRecord`. `voted` and `lock` are empty if the record has none. */
 const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
 
-export class Member {
+export class RunningMember {
   readonly machine: MemberMachine
   /** True if this device holds the member's vote. Only one of its tabs does the voting. */
   canVote = false
   /** The validators who cannot be reached at the moment. The owner keeps this list current. */
   missing: readonly string[] = []
-  #device: string | undefined
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #storage: Storage
+  /** The name of the device that holds this member's vote on the current decision. */
+  #device: string | undefined
   /** The number of the last decision that was loaded from storage. */
   #loaded = 0
+  /** How many frames of each sender are waiting for verification. */
   readonly #unchecked = new Map<string, number>()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
@@ -96,6 +99,7 @@ export class Member {
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
     this.#commitRecord = this.#storage.commit
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
+
     this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
 
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
@@ -142,8 +146,12 @@ export class Member {
       }
 
       const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
+      if (message === 'other-number') {
+        return
+      }
+
       if (typeof message === 'string') {
-        return message === 'other-number' ? undefined : this.#host.report.dropped(message)
+        return this.#host.report.dropped(message)
       }
 
       await this.#dispatch({ kind: 'message', from, message })
@@ -194,10 +202,15 @@ export class Member {
       await this.#perform(effect)
     }
 
+    // A decision may have moved our vote to or from this device.
     if (device !== this.#device) {
       await this.#restore()
     }
 
+    this.#scheduleWake()
+  }
+
+  #scheduleWake(): void {
     const atMs = this.machine.wakeAtMs
     if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) {
       return
@@ -226,22 +239,24 @@ export class Member {
         return this.#storage.commit(new Map([[`refused/${effect.vertex.id}`, NO_BYTES]]))
 
       case 'requestApproval':
-        return this.#storage
-          .get(`refused/${effect.vertex.id}`)
-          .then((refusal) =>
-            refusal
-              ? this.dispatch({ kind: 'refused', vertex: effect.vertex.id })
-              : this.#owner.report(effect),
-          )
+        // The application is not asked again about a proposal that it refused before a reload.
+        return this.#storage.get(`refused/${effect.vertex.id}`).then((refusal) => {
+          if (refusal) {
+            this.dispatch({ kind: 'refused', vertex: effect.vertex.id })
+          } else {
+            this.#owner.report(effect)
+          }
+        })
 
-      case 'decided':
+      case 'decided': {
+        const { certificate } = effect
         if (this.#isCaughtUp && this.isVoting) {
-          consensusCountsOf(this.#host).countBallot(this.#votedOn === effect.certificate.number)
+          getConsensusCounts(this.#host).countBallot(this.#votedOn === certificate.number)
         }
 
-        return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(
-          () => this.#owner.report(effect),
-        )
+        const ready = Promise.all([this.#saveDecision(certificate), this.#beginDecision()])
+        return ready.then(() => this.#owner.report(effect))
+      }
 
       default:
         return this.#owner.report(effect)
@@ -289,9 +304,8 @@ export class Member {
 
   async #saveDecision(certificate: Certificate): Promise<void> {
     if (this.#host.self.isPersistent && certificate.number > this.#loaded) {
-      await this.#storage.commit(
-        new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]),
-      )
+      const key = `decisions/${certificate.number}`
+      await this.#storage.commit(new Map([[key, encodeMessage(certificate)]]))
     }
   }
 

@@ -59,17 +59,21 @@ function checkList(what: string, name: string, members: MemberList): void {
   }
 }
 
-/**
- * Resolves to each member's peer id, followed by the ids of any identities that it has replaced.
- */
-function idsOf(waypost: Waypost, members: MemberList): Promise<[string, ...string[]][]> {
-  const resolve = async (member: MemberList[number]): Promise<[string, ...string[]]> => {
+interface MemberIds {
+  readonly id: string
+  /** The ids of the identities that this one has replaced. */
+  readonly previousIds: readonly string[]
+}
+
+/** Looks up the peer ids of the members that are given by their user ids. */
+function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds[]> {
+  const resolve = async (member: MemberList[number]): Promise<MemberIds> => {
     if (typeof member === 'string') {
-      return [member]
+      return { id: member, previousIds: [] }
     }
 
     const { id, previousIds } = await usersOf(waypost).find(member.userId)
-    return [id, ...previousIds]
+    return { id, previousIds }
   }
 
   return Promise.all(members.map(resolve))
@@ -81,8 +85,11 @@ export async function areExactly(
   expected: MemberList,
   peers: readonly string[],
 ): Promise<boolean> {
-  const candidates = await idsOf(waypost, expected)
-  const found = new Set(candidates.map((ids) => ids.find((id) => peers.includes(id))))
+  const candidates = await findMemberIds(waypost, expected)
+  const findListedId = ({ id, previousIds }: MemberIds) =>
+    [id, ...previousIds].find((candidate) => peers.includes(candidate))
+
+  const found = new Set(candidates.map(findListedId))
   return !found.has(undefined) && found.size === peers.length
 }
 
@@ -91,35 +98,38 @@ export async function areExactly(
  * Current validators keep their device. A new one gets the one that is in the room, or else the one
  * that the directory saw last, or else the one that generated its identity.
  */
-export async function listOf(
+export async function resolveMembership(
   { waypost, self, edge }: FeatureHost,
   { members, validators }: Membership,
   others: readonly Endpoint[],
   ledger?: Ledger,
 ) {
-  const present = new Map<string, string>(
+  const presentDevices = new Map<string, string>(
     [...others, self].map(({ id, connectionId }) => [id, connectionId]),
   )
-  const ofAbsent = async (peer: string) => {
+  const findLastDevice = async (peer: string) => {
     const deviceId = edge.checksAccess ? await usersOf(waypost).lastDeviceOf(peer) : undefined
-    return deviceId === undefined ? ORIGINAL_DEVICE : nameOf(deviceId)
+    return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
   }
-  const sortedIds = async (list: MemberList) =>
-    sortPeers((await idsOf(waypost, list)).map(([id]) => id))
+  const toSortedIds = async (list: MemberList) => {
+    const found = await findMemberIds(waypost, list)
+    return sortPeers(found.map(({ id }) => id))
+  }
 
-  const value = await sortedIds(members)
-  const named = validators ? await sortedIds(validators) : remainingValidators(value, ledger)
-  if (named?.length === 0 || named?.some((peer) => !value.includes(peer))) {
+  const memberIds = await toSortedIds(members)
+  const named = validators ? await toSortedIds(validators) : remainingValidators(memberIds, ledger)
+  if (named?.length === 0 || named?.some((peer) => !memberIds.includes(peer))) {
     throw new RangeError('the validators must be one or more of the members')
   }
 
-  const voters = named ?? value
+  const voters = named ?? memberIds
   checkVoterCount(voters)
 
-  const devices = await Promise.all(
-    voters.map((peer) => ledger?.deviceOf(peer) ?? present.get(peer) ?? ofAbsent(peer)),
-  )
-  return { value, validators: named ?? [], devices }
+  const chooseDevice = (peer: string) =>
+    ledger?.deviceOf(peer) ?? presentDevices.get(peer) ?? findLastDevice(peer)
+  const devices = await Promise.all(voters.map(chooseDevice))
+
+  return { value: memberIds, validators: named ?? [], devices }
 }
 
 /**
@@ -133,23 +143,24 @@ function remainingValidators(members: readonly string[], ledger?: Ledger): strin
 }
 
 /**
- * Resolves to true if a name from `listOf` refers to this device. An ephemeral identity has no
- * other device.
+ * Resolves to true if a device name from `resolveMembership` refers to this device. An ephemeral
+ * identity has no other device.
  */
 export async function isThisDevice({ waypost, self }: FeatureHost, name: string): Promise<boolean> {
   const { isOwnConnection } = self
-  return (
-    !isOwnConnection ||
-    (await isOwnConnection(name)) ||
-    name === nameOf(await usersOf(waypost).deviceId())
-  )
+  if (!isOwnConnection || (await isOwnConnection(name))) {
+    return true
+  }
+
+  const deviceId = await usersOf(waypost).deviceId()
+  return name === toDeviceName(deviceId)
 }
 
 /**
  * Shortens a device id to the size of a connection id. The first bit is set, because the original
  * device owns every name without it.
  */
-function nameOf(deviceId: string): string {
+function toDeviceName(deviceId: string): string {
   const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, SESSION_BYTES)
   return toBase64url(Uint8Array.of(first | 0x80, ...rest))
 }

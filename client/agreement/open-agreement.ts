@@ -33,16 +33,16 @@ import {
 } from '../core/index.ts'
 import { getLinks, lockLostError } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
-import { Member, type Report } from './member.ts'
-import { areExactly, checkMembership, isThisDevice, listOf } from './members.ts'
+import { type MemberReport, RunningMember } from './member.ts'
+import { areExactly, checkMembership, isThisDevice, resolveMembership } from './members.ts'
 import {
-  type Content,
   checkProposal,
-  decisionOf,
+  formatPeers,
   isFeatureKey,
-  namesOf,
+  type ProposalContent,
   Proposals,
-  proposalOf,
+  toDecision,
+  toProposal,
 } from './proposals.ts'
 
 /** The room in which the members meet. */
@@ -69,7 +69,16 @@ export interface Scope {
  * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
  * its own.
  */
-type Claimant = { asked(proposal: Proposal): void; decided(decision: Decision): void }
+interface Claimant {
+  asked(proposal: Proposal): void
+  decided(decision: Decision): void
+}
+
+/** The parts that can be created only once the founding record is known. */
+interface Parts {
+  readonly member: RunningMember
+  readonly proposals: Proposals
+}
 
 export class OpenAgreement {
   readonly edge: FeatureSocket
@@ -78,11 +87,12 @@ export class OpenAgreement {
   readonly #options: AgreementOptions
   readonly #opening = Promise.withResolvers<OpenAgreement>()
   readonly #resource: Resource<AgreementEvents>
+  /** The newest decision for each key. */
   readonly #newest = new Map<string, Decision>()
   readonly #claimants = new Map<string, Claimant>()
   /** Undefined until we have the founding record. */
-  #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
-  readonly #frames = new SerialQueue()
+  #parts: Parts | undefined
+  readonly #socketEvents = new SerialQueue()
   #isConnected = false
   #isFull = false
 
@@ -97,10 +107,12 @@ export class OpenAgreement {
     this.#host = host
     this.#scope = scope
     this.#options = options
+
+    const query = scope.tag === '' ? '' : `?tag=${scope.tag}`
     this.edge = host.edge.createSocket({
-      path: `v1/agreements/${encodeURIComponent(scope.name)}${scope.tag && `?tag=${scope.tag}`}`,
+      path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
-      received: (bytes) => this.#fromEdge(bytes),
+      received: (bytes) => this.#receiveFromEdge(bytes),
       lost: () => this.#enqueue(() => this.#setConnected(false)),
       ended: (error) => void this.#resource.end(error),
     })
@@ -112,10 +124,11 @@ export class OpenAgreement {
     return this.#opening.promise
   }
 
-  /** A message on a link begins with the id of its agreement. */
+  /** Handles a message from a link. It begins with the id of the agreement that it is for. */
   receive(from: Endpoint, bytes: Uint8Array): void {
     const member = this.#parts?.member
-    if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) {
+    const agreementId = toBase64url(bytes.subarray(0, SIZES.hash))
+    if (agreementId !== member?.machine.ledger.founding.id) {
       return
     }
 
@@ -129,29 +142,31 @@ export class OpenAgreement {
     return this.#scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
+  /** Works out which validators are missing, and updates the state and error of the handles. */
   updateState(): void {
     const member = this.#parts?.member
     if (member === undefined || this.#isClosed) {
       return
     }
 
-    const { epoch } = member.machine.ledger
-    const reached = this.#voters.filter(
+    const { epoch, edge } = member.machine.ledger
+    const reachable = this.#voters.filter(
       (endpoint) => this.#isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
     )
-    const present = new Set<string>(
-      [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
-    )
-    member.missing = epoch.validators.filter(
-      (peer) => !present.has(peer) && peer !== member.machine.ledger.edge,
-    )
+    const present = new Set<string>(reachable.map(({ id }) => id))
+    if (member.canVote) {
+      present.add(this.#host.self.id)
+    }
+
+    member.missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edge)
 
     const hasQuorum = [...present].filter((peer) => epoch.isValidator(peer)).length >= epoch.quorum
     const error = hasQuorum ? undefined : haltedError(member)
-    this.#resource.setState(
-      this.#isConnected ? 'connected' : 'reconnecting',
-      error?.message === this.#resource.error?.message ? this.#resource.error : error,
-    )
+
+    // An unchanged error stays the same object, so that it does not look like a new state.
+    const isSameError = error?.message === this.#resource.error?.message
+    const state = this.#isConnected ? 'connected' : 'reconnecting'
+    this.#resource.setState(state, isSameError ? this.#resource.error : error)
   }
 
   #stop(): Promise<void> | undefined {
@@ -177,7 +192,7 @@ export class OpenAgreement {
    * Handles the socket's events strictly in order, even though checking a welcome is asynchronous.
    */
   #enqueue(task: () => unknown): void {
-    void this.#frames.run(async () => {
+    void this.#socketEvents.run(async () => {
       if (this.#isClosed) {
         return
       }
@@ -190,16 +205,12 @@ export class OpenAgreement {
     })
   }
 
-  #fromEdge(bytes: Uint8Array): void {
+  #receiveFromEdge(bytes: Uint8Array): void {
     // Reconnecting after this refusal is pointless, because we would just resend the refused
     // proposal.
     if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
-      this.#resource.end(
-        new WaypostError(
-          'quota',
-          'the edge cannot store the agreement, because a quota is used up',
-        ),
-      )
+      const problem = 'the edge cannot store the agreement, because a quota is used up'
+      this.#resource.end(new WaypostError('quota', problem))
       return
     }
 
@@ -215,7 +226,7 @@ export class OpenAgreement {
     }
 
     this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
-    this.#enqueue(() => this.#welcomed(frame))
+    this.#enqueue(() => this.#receiveWelcome(frame))
   }
 
   #receiveBatch(messages: readonly Uint8Array[]): void {
@@ -226,44 +237,41 @@ export class OpenAgreement {
     }
   }
 
-  async #welcomed(welcome: Welcome): Promise<void> {
+  /** Founds the agreement if the edge has none. Otherwise checks that it is the one we expect. */
+  async #receiveWelcome(welcome: Welcome): Promise<void> {
     const { suite, self } = this.#host
-    const { network } = this.#host.self
-    const room = await roomHash(
-      suite.hash,
-      agreementObjectName(network, this.#scope.name, this.#scope.tag),
-    )
-    const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
-    if (welcome.founding.length === 0 && expected === undefined) {
+    const { name, tag } = this.#scope
+    const room = await roomHash(suite.hash, agreementObjectName(self.network, name, tag))
+    const expectedId = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
+
+    if (welcome.founding.length === 0 && expectedId === undefined) {
       const { members = [self.id], validators } = this.#options
-      const list = await listOf(this.#host, { members, validators }, this.#scope.endpoints())
-      const draft = {
+      const endpoints = this.#scope.endpoints()
+      const list = await resolveMembership(this.#host, { members, validators }, endpoints)
+      const vertex = await signVertex(suite.hash, self.key, {
         ...list,
         agreement: room,
         timeMs: Date.now(),
         seen: 0,
         key: 'founding',
         value: [welcome.edge, ...list.value],
-      }
+      })
 
-      const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
 
     const founding = await decodeVertex(suite.hash, welcome.founding).catch(() => undefined)
-    const isOfNetwork =
-      founding?.key === 'founding' && founding.proposer === (founding.value as string[])[0]
     const isExpected =
       founding?.key === 'founding' &&
-      founding.id === (expected ?? founding.id) &&
-      (await this.#hasFirstMembers(founding, this.#options))
-    if (
-      isExpected &&
-      isOfNetwork === (this.#scope.name === NETWORK_ROOM) &&
+      (expectedId === undefined || founding.id === expectedId) &&
+      (await this.#hasFirstMembers(founding, this.#options)) &&
+      // The edge founds the network's agreement, and must not found any other.
+      isFoundedByEdge(founding) === (name === NETWORK_ROOM) &&
       (await isSignedFor(suite, room, founding))
-    ) {
+
+    if (isExpected) {
       if (!this.#isClosed) {
-        this.#parts ??= this.#begin(founding)
+        this.#parts ??= this.#createParts(founding)
       }
 
       return this.#setConnected(true)
@@ -279,13 +287,10 @@ export class OpenAgreement {
   }
 
   #unexpectedError(found: string): WaypostError {
-    return new WaypostError(
-      'unverified',
-      `the edge has ${found} agreement for '${this.#scope.name}'`,
-      {
-        hint: 'Check `id`, `members` and `validators`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
-      },
-    )
+    const problem = `the edge has ${found} agreement for '${this.#scope.name}'`
+    return new WaypostError('unverified', problem, {
+      hint: 'Check `id`, `members` and `validators`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
+    })
   }
 
   /**
@@ -307,44 +312,47 @@ export class OpenAgreement {
     )
   }
 
-  #begin(founding: Vertex): { member: Member; proposals: Proposals } {
+  #createParts(founding: Vertex): Parts {
     const prefix = idBytes(founding.id)
-    const member = new Member(this.#host, founding, {
+    const member = new RunningMember(this.#host, founding, {
       endpoints: () => this.#scope.endpoints(),
       send: (to, bytes) => {
         if (to === EDGE) {
           this.edge.send(bytes)
-        }
-        // A failed send is harmless, because the machine resends whatever gets lost.
-        else {
-          this.#host.peers
-            .send(to, concat([prefix, bytes]), {
-              priority: 'high',
-              share: 'consensus',
-              mayHandshake: true,
-            })
-            .catch(() => {})
+        } else {
+          this.#sendToPeer(to, concat([prefix, bytes]))
         }
       },
-      report: (report) => !this.#isClosed && this.#report(member, proposals, report),
+      report: (report) => {
+        if (!this.#isClosed) {
+          this.#handleReport(member, proposals, report)
+        }
+      },
       isThisDevice: (device) => isThisDevice(this.#host, device),
       lostLock: () => void this.#resource.end(lockLostError()),
-      failed: (cause) =>
-        void this.#resource.end(
-          new WaypostError('storage-failed', 'a vote could not be stored', { cause }),
-        ),
+      failed: (cause) => {
+        const error = new WaypostError('storage-failed', 'a vote could not be stored', { cause })
+        void this.#resource.end(error)
+      },
     })
 
     const proposals = new Proposals(this.#host, member)
     return { member, proposals }
   }
 
-  #report(member: Member, proposals: Proposals, report: Report): void {
+  #sendToPeer(to: Endpoint, bytes: Uint8Array): void {
+    // A failed send is harmless, because the machine resends whatever gets lost.
+    this.#host.peers
+      .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
+      .catch(() => {})
+  }
+
+  #handleReport(member: RunningMember, proposals: Proposals, report: MemberReport): void {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
         if (isFeatureKey(report.vertex.key)) {
-          return this.#claimants.get(report.vertex.key)?.asked(proposalOf(report.vertex))
+          return this.#claimants.get(report.vertex.key)?.asked(toProposal(report.vertex))
         }
 
         proposals.requestApproval(report.vertex)
@@ -364,7 +372,11 @@ export class OpenAgreement {
 
         this.#isFull = report.isFull
         this.updateState()
-        return report.number <= ledger.number ? this.#opening.resolve(this) : undefined
+
+        if (report.number <= ledger.number) {
+          this.#opening.resolve(this)
+        }
+        return
 
       case 'accuse': {
         const problem = `the edge signed two offers for decision ${report.offers[0].number}`
@@ -376,9 +388,10 @@ export class OpenAgreement {
       }
 
       case 'decided': {
-        const decision = decisionOf(ledger.founding, decisions, report.certificate)
+        const decision = toDecision(ledger.founding, decisions, report.certificate)
         this.#claimants.get(decision.key)?.decided(decision)
 
+        // The application does not see withdrawals, or the decisions of other features.
         if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
           return proposals.decided(decision)
         }
@@ -394,7 +407,7 @@ export class OpenAgreement {
 
   /** Returns what another feature needs in order to make decisions. See access.ts. */
   access() {
-    const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
+    const { member, proposals } = this.#parts as Parts
     const { ledger, decisions } = member.machine
     const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
 
@@ -420,15 +433,15 @@ export class OpenAgreement {
         this.#claimants.set(key, claimant)
         signal.addEventListener('abort', () => this.#claimants.delete(key))
 
-        for (const each of decisions) {
-          if (each.vertex.key === key) {
-            claimant.decided(decisionOf(ledger.founding, decisions, each))
+        for (const certificate of decisions) {
+          if (certificate.vertex.key === key) {
+            claimant.decided(toDecision(ledger.founding, decisions, certificate))
           }
         }
 
-        for (const each of ledger.open.values()) {
-          if (each.key === key && member.isVoting) {
-            claimant.asked(proposalOf(each))
+        for (const vertex of ledger.open.values()) {
+          if (vertex.key === key && member.isVoting) {
+            claimant.asked(toProposal(vertex))
           }
         }
       },
@@ -442,24 +455,24 @@ export class OpenAgreement {
     options: AgreementOptions,
     handle: OpenHandle<AgreementEvents>,
   ): Promise<Omit<Agreement, keyof Handle>> {
-    const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
+    const { member, proposals } = this.#parts as Parts
     const { ledger } = member.machine
-    if (
-      (options.id ?? ledger.founding.id) !== ledger.founding.id ||
-      !(await this.#hasFirstMembers(ledger.founding, options))
-    ) {
+
+    const hasExpectedId = options.id === undefined || options.id === ledger.founding.id
+    if (!hasExpectedId || !(await this.#hasFirstMembers(ledger.founding, options))) {
       throw this.#unexpectedError('a different')
     }
 
     proposals.addHandle(handle, options.approve)
-    const propose = (what: string, content: Content, callOptions: CallOptions = {}) => {
+
+    const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
       checkOptions(what, callOptions, ['timeoutMs', 'signal'])
       this.#scope.requireSend?.()
       return proposals.propose(content, callOptions)
     }
 
     const withoutEdge = (peers: readonly string[]) =>
-      peers.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
+      peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
 
     return {
       id: ledger.founding.id,
@@ -486,16 +499,11 @@ export class OpenAgreement {
 
         // A list that is decided during the lookups must count as a conflict.
         const seen = ledger.number - 1
-        const list = await listOf(
-          this.#host,
-          { members, validators },
-          this.#scope.endpoints(),
-          ledger,
-        )
+        const endpoints = this.#scope.endpoints()
+        const list = await resolveMembership(this.#host, { members, validators }, endpoints, ledger)
 
-        return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
-          Decision<string[]>
-        >
+        const decision = propose('updateMembers', { key: 'members', seen, ...list }, callOptions)
+        return decision as Promise<Decision<string[]>>
       },
       moveVoteHere: async (callOptions) => {
         const { id, connectionId } = this.#host.self
@@ -508,22 +516,26 @@ export class OpenAgreement {
   }
 }
 
-function haltedError({ missing, machine }: Member): WaypostError {
-  const away =
-    missing.length > 0 ? `these members are missing: ${namesOf(missing)}` : 'it has no members yet'
+/** The value of a founding vertex begins with the id of the edge. */
+function isFoundedByEdge({ proposer, value }: Vertex): boolean {
+  return proposer === (value as string[])[0]
+}
+
+function haltedError({ missing, machine }: RunningMember): WaypostError {
+  const reason =
+    missing.length > 0
+      ? `these members are missing: ${formatPeers(missing)}`
+      : 'it has no members yet'
   const hint = missing.includes(machine.self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
     : 'Voting resumes when more than two thirds of the validators are back.'
 
-  return new WaypostError('too-few-peers', `the agreement has halted, because ${away}`, { hint })
+  return new WaypostError('too-few-peers', `the agreement has halted, because ${reason}`, { hint })
 }
 
 function fullError(): WaypostError {
-  const hint =
-    'Continue in the agreement of a new room. Until then, the validators decide over their own links.'
-  return new WaypostError(
-    'too-large',
-    'the edge has reached its storage limit for this agreement',
-    { hint },
-  )
+  const problem = 'the edge has reached its storage limit for this agreement'
+  return new WaypostError('too-large', problem, {
+    hint: 'Continue in the agreement of a new room. Until then, the validators decide over their own links.',
+  })
 }

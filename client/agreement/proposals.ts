@@ -33,43 +33,49 @@ import {
   within,
 } from '../core/index.ts'
 import type { AgreementOptions, Decision, Proposal } from './api.ts'
-import { consensusCountsOf } from './consensus-counts.ts'
-import type { Member } from './member.ts'
+import { getConsensusCounts } from './consensus-counts.ts'
+import type { RunningMember } from './member.ts'
 
 const KEY_BYTES_MAX = 255
-const TIMEOUT_HINT = 'The proposal may still become final. `tally` shows who has answered.'
+/** How many peers an error message lists by their ids. */
+const NAMED_PEERS_MAX = 3
 
-export type Content = Pick<Draft, 'key' | 'value'> & Partial<Draft>
+/** What a caller chooses about a proposal. The other fields of the draft are filled in. */
+export type ProposalContent = Pick<Draft, 'key' | 'value'> & Partial<Draft>
 
-export function proposalOf(vertex: Vertex): Proposal {
+export function toProposal(vertex: Vertex): Proposal {
   const { id, key, proposer, timeMs } = vertex
   return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
 }
 
 /**
- * Converts a certificate into the application's view of a decision. `all` holds every certificate,
- * ordered by number.
+ * Converts a certificate into the application's view of a decision. `history` holds every
+ * certificate, ordered by number.
  */
-export function decisionOf(
+export function toDecision(
   founding: Vertex,
-  all: readonly Certificate[],
+  history: readonly Certificate[],
   certificate: Certificate,
 ): Decision {
   const { number, vertex } = certificate
+
   const proofSince = (id: string) => {
-    const changes = all.filter((each) => each.number < number && each.vertex.key === 'members')
-    const at = changes.findIndex((each) => each.vertex.id === id)
-    if (at < 0 && id !== founding.id) {
+    const memberChanges = history.filter(
+      (earlier) => earlier.number < number && earlier.vertex.key === 'members',
+    )
+    const index = memberChanges.findIndex((change) => change.vertex.id === id)
+    if (index < 0 && id !== founding.id) {
       throw new RangeError(
         'proofSince: expected the id of the agreement, or of an earlier `members` decision',
       )
     }
 
-    return encodeProof(changes[at]?.vertex ?? founding, [...changes.slice(at + 1), certificate])
+    const anchor = memberChanges[index]?.vertex ?? founding
+    return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
   }
 
   return {
-    ...proposalOf(vertex),
+    ...toProposal(vertex),
     number,
     proofSince,
     get proof() {
@@ -105,7 +111,7 @@ export function checkProposal(key: string, value: unknown): void {
 
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) {
-    throw errorOf('invalid', key)
+    throw objectionError('invalid', key)
   }
 
   if (length > VALUE_BYTES_MAX) {
@@ -116,10 +122,14 @@ export function checkProposal(key: string, value: unknown): void {
 }
 
 /** Lists the first few peers for an error message. */
-export const namesOf = (peers: readonly string[]): string =>
-  peers.slice(0, 3).join(', ') + (peers.length > 3 ? ` and ${peers.length - 3} more` : '')
+export function formatPeers(peers: readonly string[]): string {
+  const named = peers.slice(0, NAMED_PEERS_MAX).join(', ')
+  const others = peers.length - NAMED_PEERS_MAX
 
-function errorOf(objection: Objection | undefined, key: string): Error {
+  return others > 0 ? `${named} and ${others} more` : named
+}
+
+function objectionError(objection: Objection | undefined, key: string): Error {
   const refused = (problem: string, hint: string) =>
     new WaypostError('not-allowed', problem, { hint })
 
@@ -150,7 +160,7 @@ function errorOf(objection: Objection | undefined, key: string): Error {
 
 export class Proposals {
   readonly #host: FeatureHost
-  readonly #member: Member
+  readonly #member: RunningMember
   /**
    * The `approve` functions of the open handles. If one throws, the error is reported just as if an
    * event listener had thrown it.
@@ -161,15 +171,18 @@ export class Proposals {
   )
   /** Pending `propose` calls, keyed by vertex id. */
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
+  /** Controls the `signal` that `approve` got for each proposal, keyed by vertex id. */
   readonly #approvalRequests = new Map<string, AbortController>()
   readonly #withdrawn = new WeakSet<Vertex>()
+  /** The proposals that the application has neither approved nor refused yet. */
   readonly #unanswered = new Set<Vertex>()
   /** Undefined until the first handle has opened. No question is answered before that. */
   #approvesByDefault: boolean | undefined
-  #count = 0
+  /** The number of `propose` calls in progress, including those that are still signing. */
+  #openCount = 0
   readonly #closing = new AbortController()
 
-  constructor(host: FeatureHost, member: Member) {
+  constructor(host: FeatureHost, member: RunningMember) {
     this.#host = host
     this.#member = member
   }
@@ -202,7 +215,7 @@ export class Proposals {
     }
   })
 
-  async propose(content: Content, callOptions: CallOptions): Promise<Decision> {
+  async propose(content: ProposalContent, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
     const { ledger } = this.#member.machine
 
@@ -210,14 +223,15 @@ export class Proposals {
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
     }
 
-    if (this.#count >= OPEN_PROPOSALS_MAX) {
-      throw new WaypostError('queue-full', `this peer already has ${this.#count} open proposals`, {
+    if (this.#openCount >= OPEN_PROPOSALS_MAX) {
+      const problem = `this peer already has ${this.#openCount} open proposals`
+      throw new WaypostError('queue-full', problem, {
         hint: 'Wait for them to be decided before proposing more.',
       })
     }
 
     let id = ''
-    this.#count++
+    this.#openCount++
 
     try {
       const vertex = await this.#sign(content)
@@ -226,65 +240,64 @@ export class Proposals {
       closed.throwIfAborted()
 
       if (objection !== undefined) {
-        throw errorOf(objection, key)
+        throw objectionError(objection, key)
       }
 
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
       this.#waiting.set(id, decision)
 
-      const what = `deciding '${key}'`
       const proposedAtMs = nowMs()
-      const decided = await within(
-        what,
-        { ...callOptions, closed, late: () => this.#unfinished('timeout', vertex) },
-        () => {
-          this.#member.dispatch({ kind: 'propose', vertex })
-          return decision.promise
-        },
-      )
+      const limits = { ...callOptions, closed, late: () => this.#tallyError('timeout', vertex) }
+      const decided = await within(`deciding '${key}'`, limits, () => {
+        this.#member.dispatch({ kind: 'propose', vertex })
+        return decision.promise
+      })
 
-      consensusCountsOf(this.#host).countDecision(nowMs() - proposedAtMs)
+      getConsensusCounts(this.#host).countDecision(nowMs() - proposedAtMs)
       return decided
     } finally {
-      this.#count--
+      this.#openCount--
       this.#waiting.delete(id)
     }
   }
 
+  /** Finds out whether we approve a proposal, and passes the answer to the member machine. */
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortApprovalRequests()
 
-    // Besides our own proposals, only a network's member list is approved automatically. We do not
-    // trust the edge's proposals in a room, where the edge could be posing as a member.
-    const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
-    let isApproved = true
-
-    if (vertex.proposer !== self && !isNetworkList && !isHousekeeping(vertex.key)) {
-      if (this.#approvalRequests.has(vertex.id)) {
-        return
-      }
-
-      const request = new AbortController()
-      this.#approvalRequests.set(vertex.id, request)
-      this.#unanswered.add(vertex)
-      request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
-
-      // Supernodes need explicit approval, or a single member could change the topology of the
-      // whole network.
-      const answers = this.#approvesByDefault
-        ? [!this.#namesSupernodes(vertex.key)]
-        : this.#approver.emit('approve', { ...proposalOf(vertex), signal: request.signal } as never)
-      isApproved = (await Promise.all(answers)).every((answer) => answer === true)
-
-      if (request.signal.aborted || answers.length === 0) {
-        return
-      }
-
-      this.#unanswered.delete(vertex)
+    // Besides our own proposals and housekeeping, only a network's member list is approved
+    // automatically. We do not trust the edge's proposals in a room, where the edge could be posing
+    // as a member.
+    const isNetworkList = ledger.isNetworkWide && vertex.key === 'members'
+    if (vertex.proposer === self || isNetworkList || isHousekeeping(vertex.key)) {
+      return this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
     }
 
+    if (this.#approvalRequests.has(vertex.id)) {
+      return
+    }
+
+    const request = new AbortController()
+    this.#approvalRequests.set(vertex.id, request)
+    this.#unanswered.add(vertex)
+    request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
+
+    // Supernodes need explicit approval, or a single member could change the topology of the whole
+    // network.
+    const pendingAnswers = this.#approvesByDefault
+      ? [!this.#namesSupernodes(vertex.key)]
+      : this.#approver.emit('approve', { ...toProposal(vertex), signal: request.signal } as never)
+
+    const answers = await Promise.all(pendingAnswers)
+    if (request.signal.aborted || answers.length === 0) {
+      return
+    }
+
+    this.#unanswered.delete(vertex)
+
+    const isApproved = answers.every((answer) => answer === true)
     this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
   }
 
@@ -297,7 +310,9 @@ export class Proposals {
     }
 
     this.#withdrawn.add(vertex)
-    this.#member.dispatch({ kind: 'propose', vertex: await this.#sign({ key, value: null }) })
+
+    const withdrawal = await this.#sign({ key, value: null })
+    this.#member.dispatch({ kind: 'propose', vertex: withdrawal })
   }
 
   decided(decision: Decision): void {
@@ -309,8 +324,8 @@ export class Proposals {
     const waiting = this.#waiting.get(vertex.id)
     waiting?.reject(
       objection === 'withdrawn'
-        ? this.#unfinished('rejected', vertex)
-        : errorOf(objection, vertex.key),
+        ? this.#tallyError('rejected', vertex)
+        : objectionError(objection, vertex.key),
     )
   }
 
@@ -319,42 +334,44 @@ export class Proposals {
     this.#abortApprovalRequests()
   }
 
-  #sign(content: Content): Promise<Vertex> {
+  #sign(content: ProposalContent): Promise<Vertex> {
     const { founding, number } = this.#member.machine.ledger
     const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, ...content }
     return signVertex(this.#host.suite.hash, this.#host.self.key, draft)
   }
 
-  #unfinished(code: 'rejected' | 'timeout', vertex: Vertex): WaypostError {
+  /** Returns an error whose `tally` shows how the members have answered the proposal. */
+  #tallyError(code: 'rejected' | 'timeout', vertex: Vertex): WaypostError {
     const { machine } = this.#member
-    const tally = machine.tallyOf(vertex)
-    const silent = tally.missing.length > 0 ? `, with no answer from ${namesOf(tally.missing)}` : ''
-    const count = `${tally.no.length} of ${machine.ledger.epoch.validators.length} members`
-    const error =
-      code === 'rejected'
-        ? new WaypostError(code, `the proposal for '${vertex.key}' was rejected by ${count}`, {
-            hint: 'See `tally`.',
-          })
-        : new WaypostError(code, `the vote on '${vertex.key}' did not finish in time${silent}`, {
-            hint: TIMEOUT_HINT,
-          })
+    const tally = machine.countAnswers(vertex)
 
-    return Object.assign(error, { tally })
+    if (code === 'rejected') {
+      const count = `${tally.no.length} of ${machine.ledger.epoch.validators.length} members`
+      const problem = `the proposal for '${vertex.key}' was rejected by ${count}`
+      return Object.assign(new WaypostError(code, problem, { hint: 'See `tally`.' }), { tally })
+    }
+
+    const silent =
+      tally.missing.length > 0 ? `, with no answer from ${formatPeers(tally.missing)}` : ''
+    const problem = `the vote on '${vertex.key}' did not finish in time${silent}`
+    const hint = 'The proposal may still become final. `tally` shows who has answered.'
+    return Object.assign(new WaypostError(code, problem, { hint }), { tally })
   }
 
   #namesSupernodes(key: string): boolean {
-    return key === 'supernodes' && this.#member.machine.ledger.isOfNetwork
+    return key === 'supernodes' && this.#member.machine.ledger.isNetworkWide
   }
 
+  /** Aborts the requests whose answers are no longer needed. */
   #abortApprovalRequests(): void {
     for (const [id, request] of this.#approvalRequests) {
       const { canVote, machine } = this.#member
-      if (!this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)) {
-        continue
-      }
+      const isNeeded = !this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)
 
-      this.#approvalRequests.delete(id)
-      request.abort()
+      if (!isNeeded) {
+        this.#approvalRequests.delete(id)
+        request.abort()
+      }
     }
   }
 }

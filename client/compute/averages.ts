@@ -18,8 +18,11 @@ import {
   within,
 } from '../core/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
-import { hashOf, vectorOf } from './calls.ts'
+import { hashParts, readVector } from './calls.ts'
 import type { Peers } from './peers.ts'
+
+/** The number of base64url characters in the hash that identifies a series of rounds. */
+const TAG_LENGTH = 16
 
 export class Averages {
   readonly #host: FeatureHost
@@ -70,7 +73,7 @@ export class Averages {
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     }
 
-    const vector = vectorOf('average', values, DATA_BYTES_MAX)
+    const vector = readVector('average', values, DATA_BYTES_MAX)
 
     // There is no default timeout, because the machine ends the call after a few stalled rounds.
     const limits = {
@@ -80,9 +83,11 @@ export class Averages {
     }
 
     return within('average', limits, async (signal) => {
-      const tag = (
-        await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))
-      ).slice(0, 16)
+      const digest = await hashParts(
+        this.#host,
+        utf8(JSON.stringify([name, vector.length, compress])),
+      )
+      const tag = digest.slice(0, TAG_LENGTH)
       signal.throwIfAborted()
 
       if (this.#calls.has(tag)) {
@@ -108,21 +113,26 @@ export class Averages {
   }
 
   #perform(effect: AveragingEffect): void {
-    if (effect.kind === 'send') {
-      return this.#peers.send(effect.to, effect.frame)
-    }
+    switch (effect.kind) {
+      case 'send':
+        return this.#peers.send(effect.to, effect.frame)
 
-    if (effect.kind === 'drop') {
-      return this.#host.report.dropped(effect.reason)
-    }
+      case 'drop':
+        return this.#host.report.dropped(effect.reason)
 
-    if (effect.kind === 'hash') {
-      hashOf(this.#host, encodeValues(effect.vector, false)).then((hash) =>
-        this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
-      )
-      return
-    }
+      case 'hash':
+        hashParts(this.#host, encodeValues(effect.vector, false)).then((hash) =>
+          this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
+        )
+        return
 
+      case 'resolve':
+      case 'reject':
+        return this.#settle(effect)
+    }
+  }
+
+  #settle(effect: Extract<AveragingEffect, { kind: 'resolve' | 'reject' }>): void {
     const call = this.#calls.get(effect.tag)
     if (call === undefined) {
       return
@@ -130,20 +140,19 @@ export class Averages {
 
     this.#calls.delete(effect.tag)
 
-    if (effect.kind === 'resolve') {
-      this.#listeners.emit('round', { name: call.name, ...effect.report })
-
-      // A round without peers completes without any I/O. Yield to the event loop, or a training
-      // loop would freeze the page and never notice new peers.
-      if (effect.report.peers === 1) {
-        setTimeout(call.resolve, 0, effect.vector)
-        return
-      }
-
-      return call.resolve(effect.vector)
+    if (effect.kind === 'reject') {
+      const problem = `average: ${ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
+      return call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
     }
 
-    const problem = `average: ${ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
-    call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
+    this.#listeners.emit('round', { name: call.name, ...effect.report })
+
+    // A round without peers completes without any I/O. Yield to the event loop, or a training loop
+    // would freeze the page and never notice new peers.
+    if (effect.report.peers === 1) {
+      setTimeout(call.resolve, 0, effect.vector)
+    } else {
+      call.resolve(effect.vector)
+    }
   }
 }

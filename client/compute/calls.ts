@@ -10,7 +10,7 @@ import type { FeatureHost } from '../core/index.ts'
  * Validates a vector and returns a copy of it, because the application may change its array during
  * the call.
  */
-export function vectorOf(call: string, values: unknown, bytesMax: number): Vector {
+export function readVector(call: string, values: unknown, bytesMax: number): Vector {
   const isNumbers = Array.isArray(values) && values.every((value) => typeof value === 'number')
   if (!(values instanceof Float32Array) && !isNumbers) {
     throw new TypeError(`${call}: the vector must be a Float32Array, or an array of numbers`)
@@ -22,17 +22,16 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
   }
 
   if (vector.byteLength > bytesMax) {
-    throw new WaypostError(
-      'too-large',
-      `${call}: the vector has more than ${bytesMax / 4} values`,
-      {
-        hint: 'Split it into several vectors.',
-      },
-    )
+    const valuesMax = bytesMax / Float32Array.BYTES_PER_ELEMENT
+    throw new WaypostError('too-large', `${call}: the vector has more than ${valuesMax} values`, {
+      hint: 'Split it into several vectors.',
+    })
   }
 
   for (let i = 0; i < vector.length; i++) {
-    if (!(Math.abs(vector[i] as number) <= VALUE_MAX)) {
+    // NaN fails this comparison too.
+    const isInRange = Math.abs(vector[i] as number) <= VALUE_MAX
+    if (!isInRange) {
       throw new RangeError(
         `${call}: vector[${i}] is ${vector[i]}; values must be finite, with a magnitude of at most ${VALUE_MAX}`,
       )
@@ -48,7 +47,7 @@ export function checkCount(what: string, count: number, max: number): void {
   }
 }
 
-export async function hashOf(
+export async function hashParts(
   { suite }: FeatureHost,
   ...parts: readonly Uint8Array[]
 ): Promise<string> {

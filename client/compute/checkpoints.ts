@@ -18,7 +18,7 @@ import {
   withLock,
 } from '../core/index.ts'
 import { type DhtCalls, dhtOf } from '../dht/index.ts'
-import { vectorOf } from './calls.ts'
+import { readVector } from './calls.ts'
 import type { Peers } from './peers.ts'
 
 /** How many other peers hold a checkpoint when `save` resolves. */
@@ -35,6 +35,8 @@ const CHECKPOINT_BYTES_MAX = 16 * MIB
 const CHECKPOINTS_BYTES_MAX = 50 * MIB
 /** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
 const REPLICATION_TIMEOUT_MS = 60_000
+/** Maximum number of checkpoints that we queue for download from one peer. */
+const QUEUED_DOWNLOADS_MAX = 8
 
 /**
  * Every checkpoint begins with these bytes, so that a peer cannot trick us into storing, and later
@@ -42,19 +44,29 @@ const REPLICATION_TIMEOUT_MS = 60_000
  */
 const MAGIC = utf8('waypost/float32\n')
 
-/** A checkpoint stored on this device. `owner` is the peer that saved it. */
-type StoredCheckpoint = readonly [cid: string, owner: string, bytes: number]
+/** A checkpoint stored on this device. */
+interface StoredCheckpoint {
+  readonly cid: string
+  /** The peer that saved it. */
+  readonly owner: string
+  readonly size: number
+}
+
+/** The form in which a `StoredCheckpoint` is encoded in storage. */
+type CheckpointRow = readonly [cid: string, owner: string, size: number]
+
+interface ReplicationRequest {
+  readonly peer: string
+  readonly cid: string
+  answer(isStored: boolean): void
+}
 
 export class Checkpoints {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #dht: DhtCalls
   /** Replication requests whose answers `save` is waiting for. */
-  readonly #requests = new Set<{
-    readonly peer: string
-    readonly cid: string
-    answer(isStored: boolean): void
-  }>()
+  readonly #requests = new Set<ReplicationRequest>()
   /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
   readonly #downloads = new Map<string, SerialQueue>()
 
@@ -62,6 +74,7 @@ export class Checkpoints {
     this.#host = host
     this.#peers = peers
     this.#dht = dhtOf(host.waypost)
+
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') {
         this.#replicateFor(from, frame.cid)
@@ -89,13 +102,13 @@ export class Checkpoints {
     // After a reload, the DHT starts serving its stored content only on first use, so trigger that
     // now.
     this.#list()
-      .then(([first]) => first && this.#dht.providers(first[0]))
+      .then(([first]) => first && this.#dht.providers(first.cid))
       .catch(host.report.failure('serving stored checkpoints'))
   }
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
-    const data = encodeValues(vectorOf('save', values, CHECKPOINT_BYTES_MAX), false)
+    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
     return this.#within('save', options, async (limits) => {
@@ -107,6 +120,8 @@ export class Checkpoints {
       const cid = await this.#store(bytes, this.#host.self.id, limits)
       const others = this.#peers.list.map(({ connectionId }) => connectionId)
       const failed: string[] = []
+
+      // Each copy goes down the same list of peers until one of them has stored the checkpoint.
       const copy = async () => {
         for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
           if (await this.#requestReplica(peer, cid, limits.signal)) {
@@ -120,7 +135,8 @@ export class Checkpoints {
       }
 
       const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
-      if (copies.includes(false) && failed.some((peer) => this.#peers.infoOf(peer))) {
+      const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
+      if (copies.includes(false) && failed.some(isPresent)) {
         throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
           hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
         })
@@ -138,8 +154,10 @@ export class Checkpoints {
     }
 
     return this.#within('load', options, async (limits) => {
-      const data = (await this.#fetch(cid, limits, options.onProgress)).subarray(MAGIC.length)
-      return decodeValues(data, data.length / 4, false) as Vector
+      const bytes = await this.#fetch(cid, limits, options.onProgress)
+      const data = bytes.subarray(MAGIC.length)
+
+      return decodeValues(data, data.length / Float32Array.BYTES_PER_ELEMENT, false) as Vector
     })
   }
 
@@ -154,7 +172,7 @@ export class Checkpoints {
   ): Promise<Result> {
     const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
     return within(what, limits, (signal) =>
-      work({ signal, ...(timeoutMs !== undefined && { timeoutMs }) }),
+      work(timeoutMs === undefined ? { signal } : { signal, timeoutMs }),
     )
   }
 
@@ -163,7 +181,7 @@ export class Checkpoints {
     limits: CallOptions,
     onProgress?: Transfer['onProgress'],
   ): Promise<Uint8Array> {
-    const refuse = () =>
+    const notACheckpoint = () =>
       new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
     const tooLarge = new AbortController()
 
@@ -180,14 +198,15 @@ export class Checkpoints {
         },
       })
 
-      if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) {
-        throw refuse()
+      const hasWholeValues = bytes.length % Float32Array.BYTES_PER_ELEMENT === 0
+      if (!hasWholeValues || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) {
+        throw notACheckpoint()
       }
 
       return bytes
     } catch (cause) {
       if (tooLarge.signal.aborted) {
-        throw refuse()
+        throw notACheckpoint()
       }
 
       if ((cause as WaypostError).code !== 'peer-unreachable') {
@@ -206,7 +225,7 @@ export class Checkpoints {
   async #requestReplica(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
     signal.throwIfAborted()
 
-    if (this.#peers.infoOf(peer) === undefined) {
+    if (this.#peers.findPeer(peer) === undefined) {
       return false
     }
 
@@ -221,17 +240,22 @@ export class Checkpoints {
     return isStored
   }
 
+  /** Downloads and stores a peer's checkpoint, and tells the peer whether that succeeded. */
   #replicateFor(peer: string, cid: string): void {
-    const owner = this.#peers.infoOf(peer)?.id
     const answer = (isStored: boolean) =>
       this.#peers.send(peer, { kind: 'replicated', cid, isStored })
+
+    const owner = this.#peers.findPeer(peer)?.id
     const downloads = this.#downloads.get(peer) ?? new SerialQueue()
-    if (owner === undefined || downloads.size >= 8) {
+    if (owner === undefined || downloads.size >= QUEUED_DOWNLOADS_MAX) {
       return answer(false)
     }
 
-    const store = async (limits: CallOptions) =>
-      this.#store(await this.#fetch(cid, limits), owner, limits)
+    const store = async (limits: CallOptions) => {
+      const bytes = await this.#fetch(cid, limits)
+      return this.#store(bytes, owner, limits)
+    }
+
     this.#downloads.set(peer, downloads)
     void downloads
       .run(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
@@ -263,23 +287,24 @@ export class Checkpoints {
 
     return withLock(storage, 'checkpoints', async () => {
       const stored = await this.#list()
-      const sizeOf = (list: readonly StoredCheckpoint[]) =>
-        list.reduce((sum, [, , size]) => sum + size, 0)
-      const used = ([, one]: StoredCheckpoint) =>
-        sizeOf(stored.filter(([, other]) => other === one)) + (one === owner ? bytes.length : 0)
+      const usedBy = (peer: string) => {
+        const owned = stored.filter((checkpoint) => checkpoint.owner === peer)
+        return totalSize(owned) + (peer === owner ? bytes.length : 0)
+      }
 
-      while (sizeOf(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        const evicted = stored.reduce((a, b) => (used(b) > used(a) ? b : a))
+      while (totalSize(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
+        const evicted = stored.reduce((a, b) => (usedBy(b.owner) > usedBy(a.owner) ? b : a))
         stored.splice(stored.indexOf(evicted), 1)
-        await this.#dht.forget(evicted[0])
+        await this.#dht.forget(evicted.cid)
       }
 
       const cid = await this.#dht.put(bytes, limits)
-      if (!stored.some(([other]) => other === cid)) {
-        stored.push([cid, owner, bytes.length])
+      if (!stored.some((checkpoint) => checkpoint.cid === cid)) {
+        stored.push({ cid, owner, size: bytes.length })
       }
 
-      await storage.commit(new Map([['checkpoints', encodeCbor(stored, 'checkpoints')]]))
+      const rows = stored.map(({ cid, owner, size }): CheckpointRow => [cid, owner, size])
+      await storage.commit(new Map([['checkpoints', encodeCbor(rows, 'checkpoints')]]))
       return cid
     })
   }
@@ -287,6 +312,12 @@ export class Checkpoints {
   /** Returns the stored checkpoints, oldest first. */
   async #list(): Promise<StoredCheckpoint[]> {
     const bytes = await this.#host.storage.get('checkpoints')
-    return bytes === undefined ? [] : [...(decodeCbor(bytes) as readonly StoredCheckpoint[])]
+    const rows = bytes === undefined ? [] : (decodeCbor(bytes) as readonly CheckpointRow[])
+
+    return rows.map(([cid, owner, size]) => ({ cid, owner, size }))
   }
+}
+
+function totalSize(checkpoints: readonly StoredCheckpoint[]): number {
+  return checkpoints.reduce((sum, { size }) => sum + size, 0)
 }

@@ -46,28 +46,9 @@ export async function openCompute<Presence extends object>(
   options: ComputeOptions = {},
 ): Promise<Compute> {
   const access = getApplicationRoom(room, 'openCompute')
-  checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
-
-  const cores = globalThis.navigator?.hardwareConcurrency ?? 2
-  const {
-    worker,
-    workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)),
-    clusters = false,
-  } = options
-
-  if (worker !== undefined && typeof worker !== 'function') {
-    throw new TypeError(
-      'openCompute: worker must be a function, as in { worker: () => new Worker(…) }',
-    )
-  }
-
-  checkCount('openCompute: workers', workers, WORKERS_MAX)
-
-  if (typeof clusters !== 'boolean') {
-    throw new TypeError('openCompute: clusters must be true or false')
-  }
-
+  const { worker, workers, clusters } = readOptions(options)
   const host = getFeatureHost(access.waypost, 'compute')
+
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()
@@ -110,6 +91,7 @@ export async function openCompute<Presence extends object>(
       }
 
       follow()
+
       const api: Omit<Compute, keyof Handle> = {
         get peers() {
           return peers.list
@@ -123,4 +105,27 @@ export async function openCompute<Presence extends object>(
       return handle.guard(api, { average: 1, map: 2, save: 1, load: 1 })
     },
   })
+}
+
+/** Validates the options, and fills in their defaults. */
+function readOptions(options: ComputeOptions) {
+  checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
+
+  const cores = globalThis.navigator?.hardwareConcurrency ?? 2
+  const defaultWorkers = Math.min(WORKERS_MAX, Math.ceil(cores / 2))
+  const { worker, workers = defaultWorkers, clusters = false } = options
+
+  if (worker !== undefined && typeof worker !== 'function') {
+    throw new TypeError(
+      'openCompute: worker must be a function, as in { worker: () => new Worker(…) }',
+    )
+  }
+
+  checkCount('openCompute: workers', workers, WORKERS_MAX)
+
+  if (typeof clusters !== 'boolean') {
+    throw new TypeError('openCompute: clusters must be true or false')
+  }
+
+  return { worker, workers, clusters }
 }

@@ -4,97 +4,25 @@ import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
 import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
   type FeatureHost,
   MachineRunner,
   nowMs,
   type Resource,
-  type Storage,
   within,
 } from '../core/index.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
-import { checkCount, hashOf } from './calls.ts'
+import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
-
-/** Results of an unfinished job are deleted after a week. */
-const JOB_RETENTION_MS = 7 * 24 * 3_600_000
-
-/**
- * Saves the results of an unfinished job on this device, so that `map` can resume after a reload.
- */
-class SavedResults {
-  readonly #storage: Storage
-  readonly #id: string
-  #changes = new Map<string, Uint8Array | undefined>()
-  readonly #commits = new SerialQueue()
-  /** The commit that includes the latest change. */
-  #writing: Promise<void> = Promise.resolve()
-
-  private constructor(storage: Storage, id: string) {
-    this.#storage = storage
-    this.#id = id
-  }
-
-  /**
-   * Opens a job's results and deletes expired jobs. The job's id is a hash that includes the task
-   * and its inputs, so a call with different inputs starts afresh.
-   */
-  static async open(
-    host: FeatureHost,
-    call: readonly unknown[],
-    inputs: readonly Uint8Array[],
-  ): Promise<SavedResults> {
-    const { storage } = host
-    const id = `job-${await hashOf(host, utf8(JSON.stringify(call)), encodeCbor(inputs, 'inputs'))}`
-
-    for (const [key, value] of await storage.list('jobs/')) {
-      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_RETENTION_MS) {
-        await new SavedResults(storage, key.slice('jobs/'.length)).delete()
-      }
-    }
-
-    await storage.commit(new Map([[`jobs/${id}`, encodeCbor([Date.now()], 'time')]]))
-    return new SavedResults(storage, id)
-  }
-
-  async list(): Promise<Map<number, Uint8Array>> {
-    const entries = await this.#storage.list(`results/${this.#id}/`)
-    return new Map(entries.map(([key, data]) => [Number(key.split('/')[2]), data]))
-  }
-
-  /**
-   * Resolves once the change is on disk. Changes made during a commit are batched into the next
-   * one.
-   */
-  set(index: number, data: Uint8Array | undefined): Promise<void> {
-    if (this.#changes.size === 0) {
-      this.#writing = this.#commits.run(() => {
-        const changes = this.#changes
-        this.#changes = new Map()
-        return this.#storage.commit(changes)
-      })
-    }
-
-    this.#changes.set(`results/${this.#id}/${index}`, data)
-    return this.#writing
-  }
-
-  async delete(): Promise<void> {
-    await this.#writing
-    const keys = (await this.#storage.list(`results/${this.#id}/`)).map(([key]) => key)
-    await this.#storage.commit(
-      new Map([...keys, `jobs/${this.#id}`].map((key) => [key, undefined])),
-    )
-  }
-}
+import { SavedResults } from './saved-results.ts'
 
 const NAME_LENGTH_MAX = 200
+/** A longer error message from a peer is cut off. */
+const REASON_LENGTH_MAX = 1_000
 
 interface Call<Result> extends MapOptions<Result> {
   readonly task: string
@@ -113,6 +41,7 @@ export class Jobs {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners
+
     peers.onChange(() => {
       for (const runner of this.#running.values()) {
         runner.dispatch(this.#workers())
@@ -121,7 +50,8 @@ export class Jobs {
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'result') {
-        this.#running.get(frame.job)?.dispatch({ kind: 'frame', from, frame: checked(frame) })
+        const runner = this.#running.get(frame.job)
+        runner?.dispatch({ kind: 'frame', from, frame: checkResult(frame) })
       }
 
       if (frame.kind === 'heartbeat') {
@@ -162,17 +92,7 @@ export class Jobs {
       )
     }
 
-    const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
-    const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
-    if (large >= 0) {
-      throw new WaypostError(
-        'too-large',
-        `map: inputs[${large}] is larger than ${DATA_BYTES_MAX} bytes`,
-        {
-          hint: 'Split it into several tasks.',
-        },
-      )
-    }
+    const inputs = encodeInputs(values)
 
     let resultAtMs = 0
     const onResult: MapOptions<Result>['onResult'] = (result, info) => {
@@ -180,36 +100,33 @@ export class Jobs {
       options.onResult?.(result, info)
     }
 
-    return within(
-      'map',
-      { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs },
-      async (signal) => {
-        const saved =
-          job === undefined
-            ? undefined
-            : await SavedResults.open(this.#host, [job, task, copies], inputs)
-        const results = await this.#run(
-          { ...options, task, copies, inputs, signal, onResult },
-          saved,
-        )
-        await saved?.delete()
+    const limits = { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs }
+    return within('map', limits, async (signal) => {
+      let saved: SavedResults | undefined
+      if (job !== undefined) {
+        saved = await SavedResults.open(this.#host, [job, task, copies], inputs)
+      }
 
-        return results
-      },
-    )
+      const call = { ...options, task, copies, inputs, signal, onResult }
+      const results = await this.#run(call, saved)
+      await saved?.delete()
+
+      return results
+    })
   }
 
   async #run<Result>(call: Call<Result>, saved: SavedResults | undefined): Promise<Result[]> {
     const { task, inputs, copies, signal, onResult, onProgress } = call
     const peers = this.#peers
     const results = new Map<number, Result>()
-    const take = (index: number, data: Uint8Array, from: ComputePeer | undefined) => {
-      results.set(index, decodeCbor(data)[0] as Result)
-      onResult?.(results.get(index) as Result, { index, from })
+    const addResult = (index: number, data: Uint8Array, from: ComputePeer | undefined) => {
+      const result = decodeCbor(data)[0] as Result
+      results.set(index, result)
+      onResult?.(result, { index, from })
     }
 
     for (const [index, data] of (await saved?.list()) ?? []) {
-      take(index, data, undefined)
+      addResult(index, data, undefined)
     }
 
     signal.throwIfAborted()
@@ -239,28 +156,26 @@ export class Jobs {
       const { index } = effect
       switch (effect.kind) {
         case 'assign':
-          assignees.set(effect.peer, peers.infoOf(effect.peer))
+          assignees.set(effect.peer, peers.findPeer(effect.peer))
           return peers.send(effect.peer, taskFrame(call, job, index))
 
         case 'accept':
-          take(index, effect.data, assignees.get(effect.peer))
+          addResult(index, effect.data, assignees.get(effect.peer))
           return record(index, effect.data)
 
         case 'revoke':
           results.delete(index)
           return record(index)
 
-        case 'distrust':
+        case 'distrust': {
+          const from = assignees.get(effect.peer) as ComputePeer
           peers.send(effect.peer, { kind: 'drop', job })
-          this.#listeners.emit('mismatch', {
-            from: assignees.get(effect.peer) as ComputePeer,
-            task,
-            index,
-          })
+          this.#listeners.emit('mismatch', { from, task, index })
           return
+        }
 
         case 'reject':
-          return reject(errorOf(effect, task, copies))
+          return reject(jobError(effect, task, copies))
       }
     }
 
@@ -297,6 +212,18 @@ export class Jobs {
   }
 }
 
+function encodeInputs(values: readonly unknown[]): Uint8Array[] {
+  const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
+
+  const oversized = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
+  if (oversized >= 0) {
+    const problem = `map: inputs[${oversized}] is larger than ${DATA_BYTES_MAX} bytes`
+    throw new WaypostError('too-large', problem, { hint: 'Split it into several tasks.' })
+  }
+
+  return inputs
+}
+
 function taskFrame(
   { task, inputs }: Pick<Call<unknown>, 'task' | 'inputs'>,
   job: number,
@@ -307,7 +234,7 @@ function taskFrame(
 }
 
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
-function checked(frame: Frame<'result'>): Frame<'result'> {
+function checkResult(frame: Frame<'result'>): Frame<'result'> {
   if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) {
     return frame
   }
@@ -319,13 +246,13 @@ function checked(frame: Frame<'result'>): Frame<'result'> {
   }
 }
 
-function errorOf(
+function jobError(
   { why, index, message }: JobEffect & { kind: 'reject' },
   task: string,
   copies: number,
 ): Error {
   const [text] = message === undefined ? [] : decodeCbor(message)
-  const reason = typeof text === 'string' ? text.slice(0, 1_000) : 'no reason'
+  const reason = typeof text === 'string' ? text.slice(0, REASON_LENGTH_MAX) : 'no reason'
 
   switch (why) {
     case 'threw':

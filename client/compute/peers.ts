@@ -3,18 +3,10 @@
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
-import {
-  DATA_BYTES_MAX,
-  HEARTBEAT_MS,
-  PEERS_MAX,
-  WORKERS_MAX,
-} from '../../protocol/compute/limits.ts'
-import { badValue } from '../../protocol/core/base/basic-codecs.ts'
-import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { FrameSplitter } from '../../protocol/core/base/frame-splitter.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
@@ -29,70 +21,14 @@ import {
 } from '../core/index.ts'
 import { contactOf, getLinks } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
+import { FRAME_BYTES_MAX, readFrames, writeFrame } from './stream-frames.ts'
 import { TaskTracer } from './task-spans.ts'
 
-/**
- * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
- * stream.
- */
-const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
 /**
  * How long `openCompute` waits for members to answer its greeting. Members that have not opened
  * compute never answer.
  */
 const HELLO_MS = 1_500
-
-/**
- * Writes a frame, prefixed with its length in four bytes. `data` is always the last field of a
- * frame, so it can be written without being copied.
- */
-export async function writeFrame(
-  writer: WritableStreamDefaultWriter<Uint8Array>,
-  frame: Frame,
-): Promise<void> {
-  const data = 'data' in frame ? frame.data : NO_BYTES
-  const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
-  const first = new Writer().u32(head.length + data.length).bytes(head)
-
-  if (data.length < 1_024) {
-    await writer.write(first.bytes(data).done())
-  } else {
-    await Promise.all([writer.write(first.done()), writer.write(data)])
-  }
-}
-
-/**
- * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid.
- * `onProgress` is called for each chunk of a large frame except the first.
- */
-export async function* readFrames(
-  readable: ReadableStream<Uint8Array>,
-  onProgress = () => {},
-): AsyncGenerator<Frame, void> {
-  const reader = readable.getReader()
-  const splitter = new FrameSplitter(4, (header) => {
-    if (header.length < 4) {
-      return undefined
-    }
-
-    const length = new Reader(header).u32()
-    return length <= FRAME_BYTES_MAX ? 4 + length : badValue()
-  })
-
-  for (let next = await reader.read(); !next.done; next = await reader.read()) {
-    if (splitter.hasPartialFrame) {
-      onProgress()
-    }
-
-    for (const bytes of splitter.push(next.value)) {
-      yield tryDecodeFrame(bytes.subarray(4)) ?? badValue()
-    }
-  }
-
-  if (splitter.hasPartialFrame) {
-    throw new WireError('truncated')
-  }
-}
 
 /** The streams that we open to each peer, and the bandwidth class of each. */
 const SHARES = {
@@ -102,11 +38,13 @@ const SHARES = {
   control: 'control',
 } as const
 type StreamName = keyof typeof SHARES
+/** Each side opens at most one stream of each name. */
+const PEER_STREAMS_MAX = 2 * Object.keys(SHARES).length
 /**
  * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot
  * overtake them. Kinds that are not listed use the `control` stream.
  */
-const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
+const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
   base: 'data',
   task: 'data',
@@ -119,6 +57,8 @@ const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
  * reading, so we remove the peer until it greets us again.
  */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
+/** The size that each queued frame counts for in addition to its data. */
+const FRAME_OVERHEAD_BYTES = 256
 /** How long `close` waits for queued frames to be delivered. */
 const FLUSH_MS = 5_000
 
@@ -129,6 +69,7 @@ interface Peer {
   readonly streams: Set<WaypostStream>
   readonly writers: Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>
   unsentBytes: number
+  /** The hold on the link to this peer. `link` is its result, once it has resolved. */
   held?: Promise<HeldLink | undefined>
   link?: HeldLink
 }
@@ -157,7 +98,7 @@ export class Peers {
     this.#host = host
     this.#access = access
     this.#tracer = new TaskTracer(host)
-    Peers.#roomsOf(host).set(access.name, this)
+    Peers.#getRooms(host).set(access.name, this)
 
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
 
@@ -170,7 +111,7 @@ export class Peers {
   }
 
   /** The open rooms of each client, by name. */
-  static readonly #roomsOf = oncePer((host: FeatureHost): Map<string, Peers> => {
+  static readonly #getRooms = oncePer((host: FeatureHost): Map<string, Peers> => {
     const rooms = new Map<string, Peers>()
     host.peers.onMessage((from, bytes) => {
       const frame = tryDecodeFrame(bytes)
@@ -192,14 +133,16 @@ export class Peers {
         }
       })
 
-      const first = (await frames.next().catch(() => undefined))?.value
-      peers = first?.kind === 'hello' ? rooms.get(first.room) : undefined
+      // Each stream begins with a hello, which names the room.
+      const first = await frames.next().catch(() => undefined)
+      const hello = first?.value?.kind === 'hello' ? first.value : undefined
+      peers = hello && rooms.get(hello.room)
 
-      if (peers === undefined || first?.kind !== 'hello') {
+      if (hello === undefined || peers === undefined) {
         return stream.reset()
       }
 
-      peers.#receiveHello(from, first)
+      peers.#receiveHello(from, hello)
       await peers.#receiveStream(from, stream, frames)
     })
 
@@ -225,7 +168,12 @@ export class Peers {
   /** Resolves when all members have answered, or after `HELLO_MS`. */
   greet(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const check = () => this.#peers.size >= this.#members.length && resolve()
+    const check = () => {
+      if (this.#peers.size >= this.#members.length) {
+        resolve()
+      }
+    }
+
     this.onChange(check)
     this.update()
     check()
@@ -233,7 +181,7 @@ export class Peers {
     return withDeadline(promise, HELLO_MS, () => {})
   }
 
-  infoOf(name: string): ComputePeer | undefined {
+  findPeer(name: string): ComputePeer | undefined {
     return this.#peers.get(name)?.info
   }
 
@@ -279,15 +227,12 @@ export class Peers {
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
 
     const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
-    await withDeadline(
-      Promise.allSettled(writers.map((writer) => writer.close())),
-      FLUSH_MS,
-      () => {},
-    )
+    const flushed = Promise.allSettled(writers.map((writer) => writer.close()))
+    await withDeadline(flushed, FLUSH_MS, () => {})
 
     this.#sayGoodbye()
 
-    const rooms = Peers.#roomsOf(this.#host)
+    const rooms = Peers.#getRooms(this.#host)
     if (rooms.get(this.room) === this) {
       rooms.delete(this.room)
     }
@@ -313,12 +258,10 @@ export class Peers {
     }
 
     for (const [name, endpoint] of members) {
-      if (this.#greeted.has(name)) {
-        continue
+      if (!this.#greeted.has(name)) {
+        this.#greeted.add(name)
+        this.#sendHello(endpoint, 'request')
       }
-
-      this.#greeted.add(name)
-      this.#sendHello(endpoint, 'request')
     }
   }
 
@@ -354,7 +297,10 @@ export class Peers {
     }
 
     if (type === 'goodbye') {
-      return known && this.#remove(known)
+      if (known !== undefined) {
+        this.#remove(known)
+      }
+      return
     }
 
     if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) {
@@ -387,7 +333,7 @@ export class Peers {
     frames: AsyncIterable<Frame>,
   ): Promise<void> {
     const peer = this.#peers.get(from.connectionId)
-    if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length) {
+    if (peer === undefined || peer.streams.size >= PEER_STREAMS_MAX) {
       return stream.reset()
     }
 
@@ -419,15 +365,16 @@ export class Peers {
   }
 
   async #write(peer: Peer, frame: Frame): Promise<void> {
-    const name = STREAM_OF[frame.kind] ?? 'control'
-    const bytes = 256 + ('data' in frame ? frame.data.length : 0)
+    const name = STREAM_BY_KIND[frame.kind] ?? 'control'
+    const bytes = FRAME_OVERHEAD_BYTES + ('data' in frame ? frame.data.length : 0)
     peer.unsentBytes += bytes
 
     if (peer.unsentBytes > UNSENT_BYTES_MAX) {
       return this.#remove(peer)
     }
 
-    await writeFrame(peer.writers.get(name) ?? this.#openStream(peer, name), frame)
+    const writer = peer.writers.get(name) ?? this.#openStream(peer, name)
+    await writeFrame(writer, frame)
     peer.unsentBytes -= bytes
   }
 
@@ -438,17 +385,19 @@ export class Peers {
     peer.writers.set(name, writer)
 
     // Start with a hello, because the stream may overtake our answer to the peer's greeting.
-    Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() =>
-      this.#remove(peer),
-    )
+    const greeting = writeFrame(writer, this.#hello('response'))
+    Promise.all([greeting, writer.closed]).catch(() => this.#remove(peer))
 
     // Holding the link keeps a direct connection to the peer open, and lets us read its measured
     // rate.
     if (name === 'averages') {
-      peer.held = hold(this.#access.waypost, peer.endpoint).then(
-        (link) => (peer.link = link),
-        this.#host.report.failure('holding a link'),
-      )
+      const remember = (link: HeldLink) => {
+        peer.link = link
+        return link
+      }
+
+      const failed = this.#host.report.failure('holding a link')
+      peer.held = hold(this.#access.waypost, peer.endpoint).then(remember, failed)
     }
 
     return writer
@@ -456,7 +405,7 @@ export class Peers {
 
   /**
    * Removes a peer and resets its streams, which signals to the peer that frames may have been
-   * lost. If the peer is still in the room, the next call of `#update` greets it again.
+   * lost. If the peer is still in the room, the next call of `update` greets it again.
    */
   #remove(peer: Peer): void {
     const name = peer.endpoint.connectionId

@@ -48,10 +48,8 @@ export function serve(tasks: Tasks): void {
     )
   }
 
-  if (
-    typeof tasks !== 'object' ||
-    Object.values(tasks ?? [0]).some((task) => typeof task !== 'function')
-  ) {
+  const isObject = typeof tasks === 'object' && tasks !== null
+  if (!isObject || Object.values(tasks).some((task) => typeof task !== 'function')) {
     throw new TypeError(
       'serve: expected an object of functions, as in serve({ square: (x) => x * x })',
     )

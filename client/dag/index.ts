@@ -3,6 +3,7 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
 import {
@@ -11,7 +12,7 @@ import {
   isValidChange,
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
-import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
+import { type Agreement, getAgreementAccess, verifyDecision } from '../agreement/index.ts'
 import {
   type CallOptions,
   checkDuration,
@@ -31,7 +32,7 @@ import type {
   NetworkStateOptions,
   VerifiedVertex,
 } from './api.ts'
-import { keyOf, OpenDag, vertexOf } from './open-dag.ts'
+import { agreementKey, OpenDag, toPublicVertex } from './open-dag.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
 export type {
@@ -66,16 +67,16 @@ export async function openDag<Value = unknown, Entry = unknown>(
   name: string,
   options: DagOptions<Value, Entry> = {},
 ): Promise<Dag<Value, Entry>> {
-  const access = agreementAccessOf(agreement, 'openDag')
+  const access = getAgreementAccess(agreement, 'openDag')
   if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name)) {
     throw new TypeError('openDag: the name must have 1 to 100 letters, digits, spaces or _./:-')
   }
 
   checkOptions('openDag', options, ['validate', 'apply', 'batchMs', 'timeoutMs', 'signal'])
   const { validate, apply, batchMs } = options
-  checkDuration('openDag: batchMs', batchMs, 3_600_000)
+  checkDuration('openDag: batchMs', batchMs, HOUR_MS)
 
-  if ([validate, apply].some((each) => each !== undefined && typeof each !== 'function')) {
+  if ([validate, apply].some((rule) => rule !== undefined && typeof rule !== 'function')) {
     throw new TypeError('openDag: validate and apply must be functions')
   }
 
@@ -89,31 +90,23 @@ export async function openDag<Value = unknown, Entry = unknown>(
     parent: agreement,
     create: (resource) => {
       const dag = new OpenDag(access, host, resource, { ...(options as DagOptions), name })
-      dagsOf(host).add(dag)
-      resource.closed.addEventListener('abort', () => dagsOf(host).delete(dag))
-      resource.timeoutError = () =>
-        new WaypostError(
-          'timeout',
-          `no member has supplied the newest state of the DAG '${name}'`,
-          {
-            hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
-          },
-        )
+      getOpenDags(host).add(dag)
+      resource.closed.addEventListener('abort', () => getOpenDags(host).delete(dag))
+      resource.timeoutError = () => openTimeoutError(name)
 
       return dag.start()
     },
     api: (dag, handle) => {
       const { on } = agreement as Agreement
-      const changesMembers = (key: string) => key === 'members' || key.startsWith('ban/')
-      handle.own(
-        on(
-          'decision',
-          ({ key }) => changesMembers(key) && dag.runner.dispatch({ kind: 'membersChanged' }),
-        ),
-      )
+      const onDecision = ({ key }: { key: string }) => {
+        if (key === 'members' || key.startsWith('ban/')) {
+          dag.runner.dispatch({ kind: 'membersChanged' })
+        }
+      }
 
-      handle.own(on('state', () => dag.showState(agreement)))
-      dag.showState(agreement)
+      handle.own(on('decision', onDecision))
+      handle.own(on('state', () => dag.adoptState(agreement)))
+      dag.adoptState(agreement)
 
       const api: Omit<Dag, keyof Handle> = {
         get data() {
@@ -125,7 +118,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
         get pending() {
           return dag.machine.pool.ready.size
         },
-        history: () => dag.machine.history.flatMap((batch) => dag.finalOf(batch)),
+        history: () => dag.machine.history.flatMap((batch) => dag.toFinalVertices(batch)),
         append: async (value, callOptions = {}) => {
           checkOptions('append', callOptions, ['timeoutMs', 'signal'])
           return dag.append(value, callOptions)
@@ -135,6 +128,13 @@ export async function openDag<Value = unknown, Entry = unknown>(
       return handle.guard(api, { append: 1 })
     },
   }) as Promise<Dag<Value, Entry>>
+}
+
+function openTimeoutError(name: string): WaypostError {
+  const problem = `no member has supplied the newest state of the DAG '${name}'`
+  return new WaypostError('timeout', problem, {
+    hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
+  })
 }
 
 /**
@@ -154,25 +154,30 @@ export async function verifyVertex<Value = unknown>(
     throw new TypeError('verifyVertex: the proof must be a Uint8Array')
   }
 
+  const invalidProof = () => new WaypostError('unverified', 'the proof is not valid for this DAG')
+
   const parts = t.tryDecode(wire.PROOF, proof.slice())
-  const decision = parts && (await verifyDecision(parts.decision, id))
-  const summary =
-    decision?.key === keyOf(name) ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
-  if (parts && summary?.order === wire.digestOf(parts.order)) {
-    const vertex = await wire.checkVertex(await openSuite(), wire.scopeOf(id, name), parts.vertex)
-    for (const [index, entry] of (t.tryDecode(wire.ORDER, parts.order) ?? []).entries()) {
-      if (entry.id === vertex?.id) {
-        return {
-          ...vertexOf(vertex),
-          ...entry,
-          checkpoint: summary.number,
-          index,
-        } as VerifiedVertex<Value>
-      }
-    }
+  if (parts === undefined) {
+    throw invalidProof()
   }
 
-  throw new WaypostError('unverified', 'the proof is not valid for this DAG')
+  // The decision vouches for the order of a batch, and that order must list the vertex.
+  const decision = await verifyDecision(parts.decision, id)
+  const isForThisDag = decision.key === agreementKey(name)
+  const summary = isForThisDag ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
+  if (summary?.order !== wire.computeDigest(parts.order)) {
+    throw invalidProof()
+  }
+
+  const vertex = await wire.checkVertex(await openSuite(), wire.deriveScope(id, name), parts.vertex)
+  const order = t.tryDecode(wire.ORDER, parts.order) ?? []
+  const index = order.findIndex((entry) => entry.id === vertex?.id)
+  if (vertex === undefined || index < 0) {
+    throw invalidProof()
+  }
+
+  const position = { ...order[index], checkpoint: summary.number, index }
+  return { ...toPublicVertex(vertex), ...position } as VerifiedVertex<Value>
 }
 
 /**
@@ -187,13 +192,14 @@ export async function openNetworkState(
   agreement: AnyAgreement,
   options: NetworkStateOptions = {},
 ): Promise<NetworkState> {
-  const access = agreementAccessOf(agreement, 'openNetworkState')
+  const access = getAgreementAccess(agreement, 'openNetworkState')
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
 
   const { capabilities = [], ...limits } = options
   const host = getFeatureHost(access.waypost, 'dag')
   const { self, peers } = host
   const links = getLinks(host)
+
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined })) {
     throw new TypeError(
@@ -203,18 +209,18 @@ export async function openNetworkState(
 
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
+
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
 
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the
     // others.
     if (endpoints.length === 0) {
-      return dag.state === 'connected' && !peers.isBlocked(peer as PeerId)
-        ? 'absent'
-        : 'unreachable'
+      const isAbsent = dag.state === 'connected' && !peers.isBlocked(peer as PeerId)
+      return isAbsent ? 'absent' : 'unreachable'
     }
 
-    const link = endpoints.map((endpoint) => links.find(endpoint)).find((each) => each?.isReachable)
+    const link = endpoints.map((endpoint) => links.find(endpoint)).find((link) => link?.isReachable)
     return link === undefined ? 'unreachable' : link.roundTripMs
   }
 
@@ -225,6 +231,13 @@ export async function openNetworkState(
   // other. A member without a vote still confirms departures.
   const isOurs = ({ type }: TopologyChange) =>
     access.validators().includes(self.id) ? access.isVoting() : type === 'node-left'
+
+  const failed = (error: WaypostError) => {
+    if (error.code !== 'declined' && !dag.signal.aborted) {
+      host.report.failure('reporting the topology')(error)
+    }
+  }
+
   const report = async () => {
     if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id)) {
       return
@@ -232,11 +245,9 @@ export async function openNetworkState(
 
     const isListed = isAnnounced && dag.data.has(self.id)
     const changes = isListed ? changesFor(self.id, dag.data, observe).filter(isOurs) : [joined]
-    const failed = (error: WaypostError) =>
-      error.code === 'declined' ||
-      dag.signal.aborted ||
-      host.report.failure('reporting the topology')(error)
-    isReporting = isAnnounced = true
+    isAnnounced = true
+
+    isReporting = true
     await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
     isReporting = false
   }
@@ -254,9 +265,15 @@ export async function openNetworkState(
   return Object.assign(dag, { leave })
 }
 
-/** The open DAGs of each client. */
-const dagsOf = oncePer((host: FeatureHost) => {
+/** Returns a client's open DAGs, all of which get its messages. */
+const getOpenDags = oncePer((host: FeatureHost) => {
   const open = new Set<OpenDag>()
-  host.peers.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
+
+  host.peers.onMessage((from, bytes) => {
+    for (const dag of open) {
+      dag.receive(from, bytes)
+    }
+  })
+
   return open
 })

@@ -9,7 +9,7 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { type Batch, dataOf } from '../../protocol/dag/batch.ts'
+import { type Batch, decodeData } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
 import { uncheckedBytesMax, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
@@ -26,35 +26,57 @@ import {
 } from '../core/index.ts'
 import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
 
-/** The message and the hint of each error that is specific to DAGs. */
+const DEFAULT_BATCH_MS = 250
+/** A member gets only one answer above this size at a time. */
+const LARGE_ANSWER_BYTES = 64 * KIB
+/** Each waiting message is charged this many extra bytes, so that tiny ones are limited too. */
+const MESSAGE_OVERHEAD_BYTES = KIB
+
+/** The errors that are specific to DAGs. */
 const ERRORS = {
-  'too-large': ['the value is larger than 15 KiB', 'Store it with `dht.put`, and append its CID.'],
-  'not-allowed': ['only members may append', 'Ask a member to call `updateMembers`.'],
-  'queue-full': ['this member has too many pending vertices', 'Wait until some of them are final.'],
-  rejected: ['the vertex is invalid', '`validate` did not return true for it.'],
-  declined: [
-    'the vertex was declined',
-    '`apply` returned false or threw, or the data grew too large.',
-  ],
-  timeout: [
-    'the vertex is not final yet',
-    'Over two thirds of the validators must have this DAG open.',
-  ],
-  'not-found': [
-    'the vertex has expired, or its outcome was pruned',
-    'Look for its effect in `data`.',
-  ],
-  'checkpoint-mismatch': [
-    'the members computed other data',
-    'All need the same deterministic `apply`.',
-  ],
+  'too-large': {
+    message: 'the value is larger than 15 KiB',
+    hint: 'Store it with `dht.put`, and append its CID.',
+  },
+  'not-allowed': {
+    message: 'only members may append',
+    hint: 'Ask a member to call `updateMembers`.',
+  },
+  'queue-full': {
+    message: 'this member has too many pending vertices',
+    hint: 'Wait until some of them are final.',
+  },
+  rejected: {
+    message: 'the vertex is invalid',
+    hint: '`validate` did not return true for it.',
+  },
+  declined: {
+    message: 'the vertex was declined',
+    hint: '`apply` returned false or threw, or the data grew too large.',
+  },
+  timeout: {
+    message: 'the vertex is not final yet',
+    hint: 'Over two thirds of the validators must have this DAG open.',
+  },
+  'not-found': {
+    message: 'the vertex has expired, or its outcome was pruned',
+    hint: 'Look for its effect in `data`.',
+  },
+  'checkpoint-mismatch': {
+    message: 'the members computed other data',
+    hint: 'All need the same deterministic `apply`.',
+  },
 } as const
-const errorOf = (code: keyof typeof ERRORS) =>
-  new WaypostError(code, ERRORS[code][0], { hint: ERRORS[code][1] })
 
-export const keyOf = (name: string): string => `waypost/dag/${name}`
+function dagError(code: keyof typeof ERRORS): WaypostError {
+  const { message, hint } = ERRORS[code]
+  return new WaypostError(code, message, { hint })
+}
 
-export function vertexOf({ id, author, parents, value, timeMs }: wire.Vertex): Vertex {
+/** Returns the key under which the agreement decides the batches of a DAG. */
+export const agreementKey = (name: string): string => `waypost/dag/${name}`
+
+export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vertex): Vertex {
   return { id, author, parents: [...parents], value: decodeCbor(value)[0], time: new Date(timeMs) }
 }
 
@@ -69,7 +91,9 @@ export class OpenDag {
   readonly #scope: string
   readonly #validate: (vertex: wire.Vertex) => boolean
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
+  /** The agreement's decision for each checkpoint number, from which proofs are made. */
   readonly #decisions = new Map<number | undefined, Decision>()
+  /** Pending `append` calls, keyed by vertex id. */
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
   /** The members whose messages are waiting for verification. */
   readonly #inboxes = new Map<string, { bytes: number; queue: SerialQueue }>()
@@ -84,19 +108,21 @@ export class OpenDag {
   readonly #othersChecks = new SerialQueue()
   readonly #signing = new SerialQueue()
   readonly #saving = new SerialQueue()
+  /** The id of the last vertex that we have appended. */
   #previous: string | undefined
 
   constructor(
     agreement: AgreementAccess,
     host: FeatureHost,
     resource: Resource<DagEvents>,
-    { name, validate = () => true, apply, batchMs = 250 }: DagOptions & { name: string },
+    options: DagOptions & { name: string },
   ) {
+    const { name, validate = () => true, apply, batchMs = DEFAULT_BATCH_MS } = options
     this.#host = host
     this.#agreement = agreement
     this.#resource = resource
-    this.#key = keyOf(name)
-    this.#scope = wire.scopeOf(agreement.id, name)
+    this.#key = agreementKey(name)
+    this.#scope = wire.deriveScope(agreement.id, name)
 
     // A hostile value can make the application's functions throw. All members then treat the vertex
     // alike, and the error is only counted.
@@ -104,18 +130,19 @@ export class OpenDag {
       try {
         return check()
       } catch (error) {
-        return host.report.failure('checking a vertex')(error) ?? false
+        host.report.failure('checking a vertex')(error)
+        return false
       }
     }
 
-    this.#validate = (vertex) => attempt(() => validate(vertexOf(vertex)) === true)
+    this.#validate = (vertex) => attempt(() => validate(toPublicVertex(vertex)) === true)
     this.machine = new DagMachine({
       ...agreement,
       self: host.self.id,
       batchMs,
       random: Math.random,
       validate: this.#validate,
-      apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data) !== false),
+      apply: (vertex, data) => attempt(() => apply?.(toPublicVertex(vertex), data) !== false),
       hasBacklog: () => agreement.validators().some((id) => this.#inboxes.has(id)),
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
@@ -130,18 +157,20 @@ export class OpenDag {
 
   /** Resolves once we have the newest checkpoint that the agreement knows. */
   async start(): Promise<OpenDag> {
-    for (const [, bytes] of await storageBelow(this.#host.storage, `${this.#scope}/`).list('')) {
+    const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
+    for (const [, bytes] of await storage.list('')) {
       const stored = await this.#check(bytes)
       if (stored !== undefined) {
         this.runner.dispatch({ kind: 'restore', stored })
       }
     }
 
-    this.data = dataOf(this.machine.checkpoint)
+    this.data = decodeData(this.machine.checkpoint)
     this.#agreement.claim(this.#key, this.#resource.closed, {
       asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
       decided: (decision) => {
-        this.#decisions.set(wire.decodeValue(wire.SUMMARY, decision.value)?.number, decision)
+        const summary = wire.decodeValue(wire.SUMMARY, decision.value)
+        this.#decisions.set(summary?.number, decision)
         this.runner.dispatch({ kind: 'decided', proposal: decision })
       },
     })
@@ -150,7 +179,7 @@ export class OpenDag {
   }
 
   /** Adopts the agreement's state. */
-  showState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
+  adoptState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
     if (state !== 'closed') {
       this.#resource.setState(state, error)
     }
@@ -170,7 +199,7 @@ export class OpenDag {
     }
 
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
-    const cost = bytes.length + KIB
+    const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
     if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
       return this.#host.report.dropped('rate-limited')
     }
@@ -202,10 +231,10 @@ export class OpenDag {
   async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
     const cbor = encodeCbor([value], 'value')
     if (cbor.length > VALUE_BYTES_MAX) {
-      throw errorOf('too-large')
+      throw dagError('too-large')
     }
 
-    const limits = { ...options, closed: this.#resource.closed, late: () => errorOf('timeout') }
+    const limits = { ...options, closed: this.#resource.closed, late: () => dagError('timeout') }
     return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
       this.#signing.run(() => this.#add(cbor, final, ended)).catch(final.reject)
@@ -213,19 +242,19 @@ export class OpenDag {
     })
   }
 
-  finalOf({ number, vertices, order }: Batch): FinalVertex[] {
+  /** Converts a decided batch into the application's view of its vertices. */
+  toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
     const decision = this.#decisions.get(number) as Decision
     return t.decode(wire.ORDER, order).map(({ isAccepted }, index) => {
       const vertex = vertices[index] as wire.Vertex
       return {
-        ...vertexOf(vertex),
+        ...toPublicVertex(vertex),
         checkpoint: number,
         index,
         isAccepted,
         get proof() {
-          return t
-            .encode(wire.PROOF, { vertex: vertex.bytes, order, decision: decision.proof })
-            .slice()
+          const parts = { vertex: vertex.bytes, order, decision: decision.proof }
+          return t.encode(wire.PROOF, parts).slice()
         },
       }
     })
@@ -248,20 +277,21 @@ export class OpenDag {
 
     const signed = await signVertex(suite.hash, self.key, { ...draft, value: content })
     const vertex = wire.fromSigned(signed) as wire.Vertex
+
     const members = this.#agreement.members()
     ended.throwIfAborted()
     this.#agreement.requireSend?.()
 
     if (!members.includes(self.id)) {
-      throw errorOf('not-allowed')
+      throw dagError('not-allowed')
     }
 
     if (!this.#validate(vertex)) {
-      throw errorOf('rejected')
+      throw dagError('rejected')
     }
 
     if (!pool.hasRoomFor(vertex, this.#agreement)) {
-      throw errorOf('queue-full')
+      throw dagError('queue-full')
     }
 
     this.#previous = vertex.id
@@ -269,21 +299,18 @@ export class OpenDag {
     this.runner.dispatch({ kind: 'append', vertex })
   }
 
+  /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
   async #check(bytes: Uint8Array): Promise<wire.Message | undefined> {
     const message = t.tryDecode(wire.MESSAGE, bytes)
     if (message?.kind !== 'vertices') {
       return message
     }
 
+    const { pending } = this.machine.pool
     const vertices: wire.Vertex[] = []
-    for (const each of message.vertices) {
-      const vertex = await wire.checkVertex(
-        this.#host.suite,
-        this.#scope,
-        each,
-        this.machine.pool.pending,
-      )
 
+    for (const encoded of message.vertices) {
+      const vertex = await wire.checkVertex(this.#host.suite, this.#scope, encoded, pending)
       if (vertex === undefined || this.#resource.closed.aborted) {
         return undefined
       }
@@ -300,7 +327,7 @@ export class OpenDag {
         return this.#send(effect.to as Endpoint, effect.message)
 
       case 'ready':
-        this.#resource.emit('vertex', vertexOf(effect.vertex))
+        this.#resource.emit('vertex', toPublicVertex(effect.vertex))
         return
 
       case 'dropped':
@@ -310,38 +337,46 @@ export class OpenDag {
         return this.#advanced(effect.checkpoint, effect.batch)
 
       case 'mismatch':
-        this.#resource.end(errorOf('checkpoint-mismatch'))
+        this.#resource.end(dagError('checkpoint-mismatch'))
         return
 
       case 'propose':
-        this.#agreement.propose(this.#key, effect.summary, this.#resource.closed).catch((error) => {
-          if (error.code === 'declined' || this.#resource.closed.aborted) {
-            // Another proposal has won, or we have closed.
-            return
-          }
+        return this.#propose(effect.summary)
 
-          this.#host.report.failure('proposing tips')(error)
-          this.runner.dispatch({ kind: 'proposalFailed' })
-        })
-        return
-
-      case 'approve': {
-        const { number, digest, vertices } = effect.batch
-        if (!this.#stored.has(effect.batch)) {
-          void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
-        }
-
-        this.#stored.add(effect.batch)
-        void this.#saving
-          .settled()
-          .then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
-      }
+      case 'approve':
+        return this.#storeAndApprove(effect.id, effect.batch)
     }
+  }
+
+  #propose(summary: Uint8Array): void {
+    this.#agreement.propose(this.#key, summary, this.#resource.closed).catch((error) => {
+      if (error.code === 'declined' || this.#resource.closed.aborted) {
+        // Another proposal has won, or we have closed.
+        return
+      }
+
+      this.#host.report.failure('proposing tips')(error)
+      this.runner.dispatch({ kind: 'proposalFailed' })
+    })
+  }
+
+  #storeAndApprove(proposalId: string, batch: Batch): void {
+    if (!this.#stored.has(batch)) {
+      const { number, digest, vertices } = batch
+      void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
+      this.#stored.add(batch)
+    }
+
+    void this.#saving.settled().then(() => {
+      if (!this.#resource.closed.aborted) {
+        this.#agreement.approve(proposalId)
+      }
+    })
   }
 
   #send(to: Endpoint, message: wire.Message): void {
     const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
-    const isLarge = message.kind !== 'sync' && bytes.length > 64 * KIB
+    const isLarge = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
     if (isLarge && this.#downloading.has(to.id)) {
       return
     }
@@ -350,22 +385,28 @@ export class OpenDag {
       this.#downloading.add(to.id)
     }
 
+    const done = () => {
+      if (isLarge) {
+        this.#downloading.delete(to.id)
+      }
+    }
+
     // A failed send is harmless, because members request whatever they lack.
-    const done = () => isLarge && this.#downloading.delete(to.id)
     this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
   }
 
   #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
     void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
-    this.data = dataOf(checkpoint)
+    this.data = decodeData(checkpoint)
 
-    for (const vertex of batch === undefined ? [] : this.finalOf(batch)) {
+    const finalVertices = batch === undefined ? [] : this.toFinalVertices(batch)
+    for (const vertex of finalVertices) {
       const append = this.#appends.get(vertex.id)
       if (vertex.isAccepted) {
         append?.resolve(vertex)
       } else {
-        append?.reject(errorOf('declined'))
+        append?.reject(dagError('declined'))
       }
 
       this.#appends.delete(vertex.id)
@@ -375,7 +416,7 @@ export class OpenDag {
     this.#resource.emit('checkpoint', {
       number,
       size: batch?.vertices.length ?? 0,
-      isSkipped: !batch,
+      isSkipped: batch === undefined,
     })
 
     // The machine may be several checkpoints ahead of its effects, so the remaining calls are
@@ -385,8 +426,9 @@ export class OpenDag {
     }
 
     for (const [id, append] of this.#appends) {
-      if (this.machine.pool.isSettled(id) && this.#appends.delete(id)) {
-        append.reject(errorOf('not-found'))
+      if (this.machine.pool.isSettled(id)) {
+        this.#appends.delete(id)
+        append.reject(dagError('not-found'))
       }
     }
 
@@ -403,7 +445,7 @@ export class OpenDag {
     const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
     const save = async () => {
       const old = message.kind === 'checkpoint' ? await storage.list('', { before: key }) : []
-      const deletions = old.map(([each]) => [each, undefined] as const)
+      const deletions = old.map(([oldKey]) => [oldKey, undefined] as const)
       await storage.commit(new Map([...deletions, [key, wire.encodeMessage(message)]]))
     }
 

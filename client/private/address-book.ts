@@ -26,7 +26,8 @@ interface OwnState {
   readonly endSeconds: number
 }
 
-const [OWN, CONTACT] = ['own', 'contact/']
+const OWN_KEY = 'own'
+const CONTACT_PREFIX = 'contact/'
 /**
  * A prekey is retained until every address that contains it has expired, and so has all mail sent
  * to those addresses.
@@ -53,7 +54,7 @@ export class AddressBook {
 
   static async open(host: FeatureHost): Promise<AddressBook> {
     const { storage, suite } = host
-    const stored = await storage.get(OWN)
+    const stored = await storage.get(OWN_KEY)
     const fresh = {
       salt: suite.random(MAILBOX_SALT_BYTES),
       accessKey: suite.random(SIZES.hash),
@@ -62,12 +63,10 @@ export class AddressBook {
       endSeconds: 0,
     }
 
-    const book = new AddressBook(
-      host,
-      stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState),
-    )
+    const own = stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState)
+    const book = new AddressBook(host, own)
 
-    for (const [, bytes] of await storage.list(CONTACT)) {
+    for (const [, bytes] of await storage.list(CONTACT_PREFIX)) {
       const contact = tryDecodeAddress(bytes)
       if (contact !== undefined) {
         book.contacts.set(contact.id, contact)
@@ -95,35 +94,38 @@ export class AddressBook {
       } = changes
 
       const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
-      const isOld = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
-      const isNew = isOld || renew || delivery !== this.address?.delivery
-      if (!isNew && ranking === this.own.ranking) {
+      const isDue = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
+      const needsAddress = isDue || renew || delivery !== this.address?.delivery
+      if (!needsAddress && ranking === this.own.ranking) {
         return
       }
 
       const prekeys = this.own.prekeys.filter(
         ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
       )
-      if (isOld && nowMs - (prekeys[0]?.madeAtMs ?? 0) > MAIL_PREKEY_ROTATION_MS) {
+      const prekeyAgeMs = nowMs - (prekeys[0]?.madeAtMs ?? 0)
+      if (isDue && prekeyAgeMs > MAIL_PREKEY_ROTATION_MS) {
         prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
       }
 
+      // Contacts recognize the newer of two addresses by its later expiry.
+      const nextEndSeconds = Math.max(endSeconds, this.own.endSeconds + 1)
       const own = {
         salt: this.own.salt,
         accessKey: renew ? suite.random(SIZES.hash) : this.own.accessKey,
         prekeys,
         ranking,
-        endSeconds: isNew ? Math.max(endSeconds, this.own.endSeconds + 1) : this.own.endSeconds,
+        endSeconds: needsAddress ? nextEndSeconds : this.own.endSeconds,
       }
 
-      await storage.commit(new Map([[OWN, encodeCbor([own], 'state')]]))
+      await storage.commit(new Map([[OWN_KEY, encodeCbor([own], 'state')]]))
       this.own = own
 
-      if (isOld) {
+      if (isDue) {
         this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
       }
 
-      if (!isNew || delivery === undefined) {
+      if (!needsAddress || delivery === undefined) {
         return
       }
 
@@ -166,14 +168,15 @@ export class AddressBook {
   /** Returns the newest known address of the same mailbox, which may be the given one. */
   newest(address: PrivateAddress): PrivateAddress {
     const known = address.id === this.address?.id ? this.address : this.contacts.get(address.id)
-    return known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds
-      ? known
-      : address
+    const isKnownNewer =
+      known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds
+
+    return isKnownNewer ? known : address
   }
 
   #store(id: PeerId, bytes: Uint8Array | undefined): void {
     this.#host.storage
-      .commit(new Map([[CONTACT + id, bytes]]))
+      .commit(new Map([[CONTACT_PREFIX + id, bytes]]))
       .catch(this.#host.report.failure('storing a contact'))
   }
 }

@@ -29,7 +29,7 @@ interface Recipient extends Endpoint {
   readonly isReply: boolean
 }
 
-const recipientOf = (address: PrivateAddress, isReply: boolean): Recipient => ({
+const toRecipient = (address: PrivateAddress, isReply: boolean): Recipient => ({
   id: address.id,
   connectionId: address.id,
   address,
@@ -50,7 +50,7 @@ export class PrivateChannels {
       // A cancellation would take the place of a message, and routes carry only a few.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      endpointOf: (to) => recipientOf(this.#addressOf(to), false),
+      endpointOf: (to) => toRecipient(this.#resolveAddress(to), false),
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.report.dropped,
@@ -66,26 +66,12 @@ export class PrivateChannels {
   ): PrivateChannel {
     const ordinary = this.#channels.open(name, options, handle)
     const { send, request, on } = ordinary
-    const checked = (what: string, sendOptions: PrivateSendOptions) => {
-      checkOptions(what, sendOptions, ['to', 'timeoutMs', 'signal'])
-
-      if (sendOptions?.to === undefined) {
-        throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
-      }
-
-      return {
-        ...sendOptions,
-        timeoutMs: sendOptions.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs,
-      }
-    }
-
     const channel = this.#opened.get(ordinary) ?? {
-      send: async (message, sendOptions) => send(message, checked('send', sendOptions)),
+      send: async (message, sendOptions) => send(message, this.#readOptions('send', sendOptions)),
       request: async (message, sendOptions) =>
-        request(message, checked('request', sendOptions)).catch((error: unknown) => {
-          throw error instanceof WaypostError && error.code === 'timeout'
-            ? this.#user.timeoutError('request')
-            : error
+        request(message, this.#readOptions('request', sendOptions)).catch((error: unknown) => {
+          const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+          throw isTimeout ? this.#user.timeoutError('request') : error
         }),
       on: (event, listener) =>
         event === 'message'
@@ -105,7 +91,7 @@ export class PrivateChannels {
       return
     }
 
-    const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
+    const sender = { endpoint: toRecipient(from, true), from: { id: from.id }, room: '' }
     const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
 
     // A private route cannot report the outcome to the sender, so it only needs to know when the
@@ -114,6 +100,18 @@ export class PrivateChannels {
       const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
       this.#channels.receive({ ...message, handling })
     })
+  }
+
+  /** Validates the options of `send` or `request`, and fills in the default timeout. */
+  #readOptions(what: string, options: PrivateSendOptions) {
+    checkOptions(what, options, ['to', 'timeoutMs', 'signal'])
+
+    if (options?.to === undefined) {
+      throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
+    }
+
+    const timeoutMs = options.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs
+    return { ...options, timeoutMs }
   }
 
   /**
@@ -126,25 +124,20 @@ export class PrivateChannels {
     id?: Uint8Array,
   ): Promise<Via> {
     if (data.length > PRIVATE_MESSAGE_BYTES_MAX) {
-      throw new WaypostError(
-        'too-large',
-        `a private message may be at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one is ${data.length} bytes`,
-        {
-          hint: 'Send large data over a normal link.',
-        },
-      )
+      const problem = `a private message may be at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one is ${data.length} bytes`
+      throw new WaypostError('too-large', problem, { hint: 'Send large data over a normal link.' })
     }
 
+    // Requests and replies come without an id, and their recipient has already been looked up.
     const { address, isReply } =
-      id === undefined ? (to as Recipient) : recipientOf(this.#addressOf(to as To), false)
+      id === undefined ? (to as Recipient) : toRecipient(this.#resolveAddress(to as To), false)
+
     const kind = isReply ? 'reply' : 'message'
-    return this.#user.send(
-      { kind, id: id ?? this.#context.host.suite.random(BODY_ID_BYTES), to: address, data },
-      limits,
-    )
+    const bodyId = id ?? this.#context.host.suite.random(BODY_ID_BYTES)
+    return this.#user.send({ kind, id: bodyId, to: address, data }, limits)
   }
 
-  #addressOf(to: To): PrivateAddress {
+  #resolveAddress(to: To): PrivateAddress {
     const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact>).id
     if (typeof text !== 'string') {
       throw new TypeError('`to` must be an address, a peer or its id')

@@ -24,6 +24,10 @@ interface View {
 }
 
 const OPEN_RETRY_MS = 1_000
+/** The shortest tick that an edge may be configured with. */
+const TICK_MS_MIN = 100
+/** How many versions of the list we remember besides the newest. */
+const OLD_VIEWS_MAX = 3
 const ERROR_CODES: Readonly<Record<number, WaypostError['code']>> = {
   403: 'not-allowed',
   404: 'version-mismatch',
@@ -41,6 +45,7 @@ export class Directory {
   /** How far the edge's clock is ahead of ours. */
   #aheadMs = 0
   #views: readonly View[] = []
+  /** When the edge froze the last list that we read. It omits the records that are older. */
   #sinceMs = 0
   #answeredAtMs = 0
 
@@ -62,10 +67,9 @@ export class Directory {
     const directory = new Directory(host, closed)
     while (directory.tickMs === 0) {
       await directory.#read().catch((error: unknown) => {
-        if (
-          closed.aborted ||
-          (error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code))
-        ) {
+        const isRefusal =
+          error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
+        if (closed.aborted || isRefusal) {
           throw error
         }
 
@@ -128,14 +132,14 @@ export class Directory {
     this.#closed.addEventListener('abort', () => alarm.cancel())
   }
 
-  keyOf(id: PeerId, tick: number): Uint8Array | undefined {
+  findKey(id: PeerId, tick: number): Uint8Array | undefined {
     const keys = this.#viewAt(tick).hops.find((hop) => hop.id === id)?.keys
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
   }
 
   /** Returns the hops that every user's copy of the directory lists in this tick. */
   usable(tick = this.tick): readonly KeyedHop[] {
-    return this.#viewAt(tick).hops.filter(({ id }) => this.keyOf(id, tick) !== undefined)
+    return this.#viewAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
   }
 
   /** Returns a hash of the hops and keys in use at this tick. */
@@ -154,43 +158,34 @@ export class Directory {
     // Neither the tick length nor the key lifetime may change after the first response.
     const isUnchanged =
       this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
-    if (
-      !(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs))
-    ) {
+    const isInRange =
+      list.tickMs >= TICK_MS_MIN && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)
+    if (!isUnchanged || !isInRange) {
       throw new RangeError('the edge returned an invalid list of hops')
     }
 
     // The edge read its clock at some point between our request and its response, so those two
     // times give bounds for the clock offset.
-    this.#aheadMs = Math.min(
-      Math.max(this.#aheadMs, list.atMs - nowMs()),
-      list.atMs - requestedAtMs,
-    )
+    const aheadMinMs = list.atMs - nowMs()
+    const aheadMaxMs = list.atMs - requestedAtMs
+    this.#aheadMs = Math.min(Math.max(this.#aheadMs, aheadMinMs), aheadMaxMs)
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs
 
-    const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
-    const once = listed.filter(
-      ({ id }, at) => isPeerId(id) && listed.findIndex((hop) => hop.id === id) === at,
-    )
-    this.hops = await Promise.all(once.map((hop) => this.#withKeys(hop)))
+    this.hops = await Promise.all(validHops(list).map((hop) => this.#withKeys(hop)))
 
-    const parts = this.hops.flatMap(({ id, layer, asn, country, keys }) => [
-      utf8(
-        JSON.stringify([id, layer, asn, country, list.keyTicks, keys.map(({ period }) => period)]),
-      ),
-      ...keys.map(({ key }) => key),
-    ])
+    const { hops } = this
+    const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
+    const frozenTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
+    const view = { fromTick: frozenTick + WARM_UP_TICKS, hops, digest }
+    this.#views = [...this.#views.slice(-OLD_VIEWS_MAX), view]
 
-    const fromTick =
-      Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS + WARM_UP_TICKS
-    const view = { fromTick, hops: this.hops, digest: await this.#host.suite.hash.sha256(...parts) }
-    this.#views = [...this.#views.slice(-3), view]
     this.tickMs = list.tickMs
     this.keyTicks = list.keyTicks
     this.onStored(list.stored)
   }
 
+  /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
   async #withKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     const known = this.hops.find(
       ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
@@ -211,6 +206,24 @@ export class Directory {
     const keys = await Promise.all(records.slice(0, 2).map(read))
     return { ...hop, records: [], keys: keys.filter((key) => key !== undefined) }
   }
+}
+
+/** Leaves out invalid ids, repeated hops, and the hops beyond the size limit of their layer. */
+function validHops(list: HopList): ListedHop[] {
+  const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
+  const isFirst = (id: PeerId, index: number) => listed.findIndex((hop) => hop.id === id) === index
+
+  return listed.filter(({ id }, index) => isPeerId(id) && isFirst(id, index))
+}
+
+/** Returns the bytes whose hash a user compares with that of its entry hop. */
+function digestInput(hops: readonly KeyedHop[], keyTicks: number): Uint8Array[] {
+  return hops.flatMap(({ id, layer, asn, country, keys }) => {
+    const periods = keys.map(({ period }) => period)
+    const description = utf8(JSON.stringify([id, layer, asn, country, keyTicks, periods]))
+
+    return [description, ...keys.map(({ key }) => key)]
+  })
 }
 
 /**
@@ -237,8 +250,6 @@ export async function requestEdge<Answer>(
   }
 
   const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
-  throw refusalError(
-    code,
-    `private routes: the edge answered ${response.status}: ${answer?.error?.message}`,
-  )
+  const problem = `private routes: the edge answered ${response.status}: ${answer?.error?.message}`
+  throw refusalError(code, problem)
 }

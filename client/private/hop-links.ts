@@ -69,8 +69,10 @@ export class HopLinks {
       return
     }
 
-    const endpoint =
-      this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
+    // The recipient is either a hop whose room we have joined, or a member of our own hop's room.
+    const ownRoom = this.#rooms.get(this.#host.self.id)?.room
+    const endpoint = this.#rooms.get(to)?.endpoint ?? ownRoom?.endpointOf(to)
+
     this.#host.peers
       .send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' })
       .catch(() => {})

@@ -33,11 +33,11 @@ export class RunningHop {
 
     const { directory, links, host, closed } = context
     directory.every(POLL_TICKS, () => this.#renew())
-    directory.every(
-      1,
-      () =>
-        void links.want('hop', this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]),
-    )
+    directory.every(1, () => {
+      const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
+      links.want('hop', hops)
+      return undefined
+    })
 
     closed.addEventListener('abort', () => {
       this.#run(undefined)
@@ -51,16 +51,13 @@ export class RunningHop {
     } else if (frame.kind === 'end') {
       this.#runner?.dispatch({ ...frame, from })
     } else if (frame.kind === 'hello') {
-      const mailbox = await privateMailboxId(
-        this.#context.host.suite.hash,
-        parsePeerId(from),
-        frame.salt,
-      )
-
+      const { hash } = this.#context.host.suite
+      const mailbox = await privateMailboxId(hash, parsePeerId(from), frame.salt)
       this.#runner?.dispatch({ kind: 'hello', from, mailbox })
     }
   }
 
+  /** Renews our entry in the directory, and starts over if the edge assigns another layer. */
   async #renew(): Promise<void> {
     const { host, closed } = this.#context
     const records = await this.#rotateKeys()
@@ -72,7 +69,7 @@ export class RunningHop {
 
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, application)
     if (layer !== this.layer && !closed.aborted) {
-      this.#run(LAYERS.find((each) => each === layer))
+      this.#run(LAYERS.find((known) => known === layer))
     }
   }
 
@@ -83,26 +80,25 @@ export class RunningHop {
   async #rotateKeys(): Promise<string[]> {
     const { host, directory } = this.#context
     const { tick, keyTicks } = directory
-    const periodOf = (at: number) => Math.floor(at / keyTicks)
+    const periodAt = (someTick: number) => Math.floor(someTick / keyTicks)
 
     for (const period of this.#keys.keys()) {
-      if (period < periodOf(tick - OLD_KEY_TICKS)) {
+      if (period < periodAt(tick - OLD_KEY_TICKS)) {
         this.#keys.delete(period)
       }
     }
 
+    const aheadTicks = Math.max(keyTicks / 6, 4 * POLL_TICKS)
+    const periods = new Set([periodAt(tick), periodAt(tick + aheadTicks)])
     const records: string[] = []
-    for (const period of new Set([
-      periodOf(tick),
-      periodOf(tick + Math.max(keyTicks / 6, 4 * POLL_TICKS)),
-    ])) {
+
+    for (const period of periods) {
       let key = this.#keys.get(period)
       if (key === undefined) {
         const pair = await host.suite.kem.keyPair(host.suite.random(SIZES.kemSeed))
-        key = {
-          pair,
-          record: toBase64url(await signHopRecord(host.self.key, { key: pair.publicKey, period })),
-        }
+        const record = await signHopRecord(host.self.key, { key: pair.publicKey, period })
+
+        key = { pair, record: toBase64url(record) }
         this.#keys.set(period, key)
       }
 
@@ -117,26 +113,31 @@ export class RunningHop {
     return next === undefined ? [] : hopsIn(this.#context.directory.hops, next).map(({ id }) => id)
   }
 
+  /** Replaces the machine with one for this layer. Without a layer, the hop stops. */
   #run(layer: Layer | undefined): void {
     const { directory, links } = this.#context
     this.#runner?.stop()
     this.layer = layer
-    this.#machine =
-      layer &&
-      new HopMachine({
-        layer,
-        tickMs: directory.tickMs,
-        usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
-        random: secureRandom,
-        layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
-        listDigest: (tick) => directory.digestAt(tick),
-        nextHops: () => this.#nextHops().filter((hop) => links.reaches(hop)),
-      })
 
-    this.#runner =
-      this.#machine &&
-      new MachineRunner(this.#machine, (effect) => void this.#perform(effect), directory.time)
-    this.#runner?.dispatch({ kind: 'wake' })
+    if (layer === undefined) {
+      this.#machine = undefined
+      this.#runner = undefined
+      return
+    }
+
+    this.#machine = new HopMachine({
+      layer,
+      tickMs: directory.tickMs,
+      usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
+      random: secureRandom,
+      layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
+      listDigest: (tick) => directory.digestAt(tick),
+      nextHops: () => this.#nextHops().filter((hop) => links.reaches(hop)),
+    })
+
+    const perform = (effect: HopEffect) => void this.#perform(effect)
+    this.#runner = new MachineRunner(this.#machine, perform, directory.time)
+    this.#runner.dispatch({ kind: 'wake' })
   }
 
   async #perform(effect: HopEffect): Promise<void> {

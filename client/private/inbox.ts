@@ -14,7 +14,7 @@ import { requestEdge } from './directory.ts'
 export interface InboxListener {
   /** Returns a promise if the application handles the message asynchronously. */
   message(body: EnvelopeBody, via: Via): Promise<unknown> | undefined
-  owesReceipt(body: EnvelopeBody): void
+  needsReceipt(body: EnvelopeBody): void
   receipt(body: EnvelopeBody): void
 }
 
@@ -54,10 +54,12 @@ export class Inbox {
   }
 
   static async restore({ storage }: FeatureHost): Promise<SeenMessages> {
-    const entries = (await storage.list(SEEN)).map(
-      ([key, bytes]) => [key, new Reader(bytes).u64()] as const,
-    )
-    return new Map(entries.sort((a, b) => a[1] - b[1]))
+    const stored = await storage.list(SEEN)
+    const entries = stored.map(([key, bytes]) => ({ key, sentAtMs: new Reader(bytes).u64() }))
+
+    // The oldest ids come first, because they are evicted first.
+    entries.sort((a, b) => a.sentAtMs - b.sentAtMs)
+    return new Map(entries.map(({ key, sentAtMs }) => [key, sentAtMs]))
   }
 
   async open(envelope: Uint8Array): Promise<EnvelopeBody | undefined> {
@@ -106,7 +108,7 @@ export class Inbox {
       host.report.dropped('replayed')
     } else {
       this.#seen.set(key, body.sentAtMs)
-      this.#listener.owesReceipt(body)
+      this.#listener.needsReceipt(body)
 
       if (seenAtMs === undefined) {
         this.#handling.set(key, this.#deliver(key, body, via))
@@ -118,11 +120,13 @@ export class Inbox {
 
   async #deliver(key: string, body: EnvelopeBody, via: Via): Promise<void> {
     await this.#listener.message(body, via)
-    const changes = new Map<string, Uint8Array | undefined>([
-      [key, new Writer().u64(body.sentAtMs).done()],
-    ])
-    const [oldest = ''] = this.#seen.keys()
-    if (this.#seen.size > SEEN_MAX && this.#seen.delete(oldest)) {
+
+    const changes = new Map<string, Uint8Array | undefined>()
+    changes.set(key, new Writer().u64(body.sentAtMs).done())
+
+    const [oldest] = this.#seen.keys()
+    if (this.#seen.size > SEEN_MAX && oldest !== undefined) {
+      this.#seen.delete(oldest)
       changes.set(oldest, undefined)
     }
 
@@ -140,6 +144,7 @@ export class Inbox {
     const handled = this.#handled.slice(0, MAILBOX_DELETES_MAX)
     const key = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
     const request = { salt: toBase64url(salt), accessKey: key, cursor: this.#cursor, handled }
+
     const page = await requestEdge<MailboxPage>(host, 'mailbox', closed, request)
     this.accessKey = accessKey
     this.#cursor = page.cursor

@@ -22,7 +22,7 @@ import {
   sealPrivateEnvelope,
 } from '../../protocol/private/crypto/envelope.ts'
 import { storedId } from '../../protocol/private/crypto/mailbox-id.ts'
-import { censusOf, HOPS_MIN } from '../../protocol/private/directory.ts'
+import { HOPS_MIN, takeCensus } from '../../protocol/private/directory.ts'
 import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import {
   PRIVATE_OUTBOX_MAX,
@@ -41,7 +41,8 @@ import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 
-interface Item extends Outgoing {
+/** A message or receipt in the outbox. */
+interface OutboxItem extends Outgoing {
   readonly id: Uint8Array
   readonly to: PrivateAddress
   readonly data: Uint8Array
@@ -51,8 +52,8 @@ interface Item extends Outgoing {
 }
 
 export class RunningUser {
-  readonly machine: SenderMachine<Item>
-  readonly runner: MachineRunner<SenderInput<Item>, SenderEffect<Item>>
+  readonly machine: SenderMachine<OutboxItem>
+  readonly runner: MachineRunner<SenderInput<OutboxItem>, SenderEffect<OutboxItem>>
   /**
    * A secret that marks the loop cells that we send to ourselves, so that nobody else can forge
    * one.
@@ -60,8 +61,8 @@ export class RunningUser {
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
   readonly #trusted: readonly PeerId[]
-  readonly #messages = new Set<Item>()
-  readonly #receipts = new Set<Item>()
+  readonly #messages = new Set<OutboxItem>()
+  readonly #receipts = new Set<OutboxItem>()
 
   constructor(context: RoutesContext, trusted: readonly PeerId[]) {
     const { host, directory, links, closed, book } = context
@@ -94,7 +95,7 @@ export class RunningUser {
   }
 
   async send(
-    message: Pick<Item, 'kind' | 'id' | 'to' | 'data'>,
+    message: Pick<OutboxItem, 'kind' | 'id' | 'to' | 'data'>,
     limits: CallOptions,
   ): Promise<Via> {
     const { directory, closed } = this.#context
@@ -108,10 +109,7 @@ export class RunningUser {
     }
 
     const { promise, resolve } = Promise.withResolvers<Via>()
-    const item = this.#add(
-      { ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY },
-      this.#messages,
-    )
+    const item = this.#add({ ...message, resolve, deadlineMs: Infinity }, this.#messages)
 
     try {
       const late = () => this.timeoutError('send')
@@ -147,44 +145,31 @@ export class RunningUser {
   /** Returns an error that explains why a call timed out. */
   timeoutError(what: string): WaypostError {
     const { directory } = this.#context
-    const { hops, users, isEnough } = censusOf(directory.usable())
+    const { hops, users, isEnough } = takeCensus(directory.usable())
 
     if (!directory.isFresh) {
-      return new WaypostError(
-        'edge-unreachable',
-        `${what}: the edge is not returning the list of hops`,
-      )
+      const problem = `${what}: the edge is not returning the list of hops`
+      return new WaypostError('edge-unreachable', problem)
     }
 
     if (!isEnough) {
-      return new WaypostError(
-        'too-few-peers',
-        `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`,
-        { hint: 'Set `hop: true` on computers that stay online.' },
-      )
+      const problem = `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`
+      const hint = 'Set `hop: true` on computers that stay online.'
+      return new WaypostError('too-few-peers', problem, { hint })
     }
 
     if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined) {
-      return new WaypostError(
-        'too-few-peers',
-        `${what}: none of \`trustedHops\` is currently an entry hop`,
-        {
-          hint: "Start one of them with `hop: 'entry'`.",
-        },
-      )
+      const problem = `${what}: none of \`trustedHops\` is currently an entry hop`
+      const hint = "Start one of them with `hop: 'entry'`."
+      return new WaypostError('too-few-peers', problem, { hint })
     }
 
+    const problem = `${what}: no response arrived in time; the message may still arrive`
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
-    return new WaypostError(
-      'timeout',
-      `${what}: no response arrived in time; the message may still arrive`,
-      {
-        hint,
-      },
-    )
+    return new WaypostError('timeout', problem, { hint })
   }
 
-  #add(parts: Omit<Item, 'mailed' | 'delivery'>, list: Set<Item>): Item {
+  #add(parts: Omit<OutboxItem, 'mailed' | 'delivery'>, list: Set<OutboxItem>): OutboxItem {
     const item = {
       ...parts,
       mailed: [],
@@ -196,7 +181,7 @@ export class RunningUser {
     return item
   }
 
-  #perform(effect: SenderEffect<Item>): void {
+  #perform(effect: SenderEffect<OutboxItem>): void {
     switch (effect.kind) {
       case 'hello': {
         const { links, book } = this.#context
@@ -217,24 +202,19 @@ export class RunningUser {
     }
   }
 
-  async #sendCell(order: CellOrder<Item>): Promise<void> {
+  async #sendCell(order: CellOrder<OutboxItem>): Promise<void> {
     const { host, directory, links } = this.#context
     const { tick, delivery, middle } = order
-    const [middleKey, deliveryKey] = [
-      directory.keyOf(middle, tick),
-      directory.keyOf(delivery, tick),
-    ]
+    const middleKey = directory.findKey(middle, tick)
+    const deliveryKey = directory.findKey(delivery, tick)
     if (middleKey === undefined || deliveryKey === undefined) {
       return
     }
 
     // Send a cover cell instead if the address has an invalid prekey, because an observer would
     // notice a skipped tick.
-    const payload = (await this.#payloadOf(order).catch(
-      host.report.failure('sealing a message'),
-    )) ?? {
-      kind: 'cover',
-    }
+    const sealed = await this.#sealPayload(order).catch(host.report.failure('sealing a message'))
+    const payload = sealed ?? { kind: 'cover' }
 
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
     if (box !== undefined) {
@@ -244,7 +224,8 @@ export class RunningUser {
     }
   }
 
-  async #payloadOf({ tick, load }: CellOrder<Item>): Promise<Payload | undefined> {
+  /** Seals the envelope that a cell carries. Resolves to undefined if the cell is only cover. */
+  async #sealPayload({ tick, load }: CellOrder<OutboxItem>): Promise<Payload | undefined> {
     const { suite, self } = this.#context.host
     const from = this.#context.book.address
     const item = typeof load === 'string' ? undefined : load.item
@@ -257,10 +238,9 @@ export class RunningUser {
     }
 
     const to = item === undefined ? from : this.#context.book.newest(item.to)
-    const kind = item === undefined ? 'loop' : item.kind === 'receipt' ? 'receipt' : 'message'
     const sentAtMs = tick * this.#context.directory.tickMs
     const body = {
-      kind,
+      kind: envelopeKind(item),
       id: item?.id ?? this.loopId,
       sentAtMs,
       from,
@@ -276,7 +256,9 @@ export class RunningUser {
       return { kind: 'user', mailbox: to.mailbox, envelope }
     }
 
-    const [digest, day] = [await envelopeHash(suite.hash, envelope), dayOf(sentAtMs)]
+    // For a mailbox, the envelope needs a proof that we know the recipient's access key.
+    const digest = await envelopeHash(suite.hash, envelope)
+    const day = dayOf(sentAtMs)
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
     load.item.mailed.push(await storedId(suite.hash, to.mailbox, envelopeIdOf(digest)))
 
@@ -289,4 +271,12 @@ export class RunningUser {
 
     return { kind: 'mailbox', mailbox: to.mailbox, put }
   }
+}
+
+function envelopeKind(item: OutboxItem | undefined): EnvelopeBody['kind'] {
+  if (item === undefined) {
+    return 'loop'
+  }
+
+  return item.kind === 'receipt' ? 'receipt' : 'message'
 }

@@ -3,7 +3,7 @@
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
-import type { Entry } from '../../protocol/agreement/ledger.ts'
+import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
@@ -35,7 +35,7 @@ import { LeasedSockets } from '../core/leased-sockets.ts'
 import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
-import { type BanChanges, userIdOf } from './room-bans.ts'
+import { type BanChanges, readUserId } from './room-bans.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**
@@ -58,18 +58,19 @@ interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/**
- * Storage prefixes. `DECIDED` holds all decided keys, and `UNSENT` holds the bans that have not
- * been forwarded to the room yet.
- */
+/** The storage prefix of all decided keys. */
 const DECIDED = 'entry/'
+/** The storage prefix of the bans that have not been forwarded to the room yet. */
 const UNSENT = 'unsent/'
+/** How long we wait before we try again to forward bans to the room. */
 const RETRY_MS = 2_000
+/** How often a network's members are reviewed within `AGREEMENT_MEMBER_AGE_MS`. */
+const REVIEWS_PER_MEMBER_AGE = 12
 
 export class AgreementLog extends SocketObject<LogSettings> {
   protected readonly className = 'AgreementLog'
   readonly #name = this.ctx.id.name ?? ''
-  readonly #isOfNetwork = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
+  readonly #isNetworkWide = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
   readonly #limits = fixedLimits(AGREEMENT_LOG_LIMITS, this.env)
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
@@ -80,7 +81,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
   readonly #outbox = new Outbox({
-    sourceOf: (socket) => {
+    findSource: (socket) => {
       const peer = this.sockets.of(socket)?.peer
       return peer && (this.sockets.tagsOf(socket).address ?? peer)
     },
@@ -108,7 +109,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
     return this.#enqueue(async (log) => {
       const { pass, ...caller } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
-      const attachment = { ...caller, userId: userIdOf(upgrade.lease) }
+      const attachment = { ...caller, userId: readUserId(upgrade.lease) }
       if (this.#isBanned(attachment)) {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
@@ -119,17 +120,15 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return BUSY
       }
 
-      if (
-        this.sockets.all.size >= AGREEMENT_SOCKETS_MAX &&
-        !log.ledger?.epoch.isMember(caller.peer)
-      ) {
+      const isCrowded = this.sockets.all.size >= AGREEMENT_SOCKETS_MAX
+      if (isCrowded && !log.ledger?.epoch.isMember(caller.peer)) {
         return BUSY
       }
 
       this.sockets.add(upgrade, attachment)
       this.#welcome(upgrade.socket, log, pass)
 
-      if (this.#isOfNetwork) {
+      if (this.#isNetworkWide) {
         this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
       }
 
@@ -153,27 +152,26 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    if (
-      !this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)
-    ) {
+    const cost = AGREEMENT_FRAME_COST + message.byteLength
+    if (!this.sockets.spendOrClose(socket, AGREEMENT_RATE, cost)) {
       return
     }
 
-    return this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message))).catch(
-      (error) => {
-        if (quotaProblemOf(error) === undefined) {
-          throw error
-        }
+    const handled = this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message)))
+    return handled.catch((error) => {
+      if (quotaProblemOf(error) === undefined) {
+        throw error
+      }
 
-        this.sockets.close(socket, 'quota')
-      },
-    )
+      this.sockets.close(socket, 'quota')
+    })
   }
 
   /** Called by the Worker when an administrator erases the agreement. */
   erase(): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#notifyRoom(this.#bansUnder(DECIDED).map(([key]) => [key, false]))
+      const lifted: BanChanges = this.#bansUnder(DECIDED).map(([key]) => [key, false])
+      await this.#notifyRoom(lifted)
 
       for (const socket of this.sockets.all.keys()) {
         this.sockets.close(socket, 'edge-busy')
@@ -193,7 +191,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#enqueue(() => this.#sendBans())
     }
 
-    if (this.#isOfNetwork && this.sockets.all.size > 0) {
+    if (this.#isNetworkWide && this.sockets.all.size > 0) {
       await this.#reviewMembers()
     }
   }
@@ -205,7 +203,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     return this.#queue.run(async () => {
       try {
-        const result = await task(this.#log ?? (await this.#open()))
+        const log = this.#log ?? (await this.#open())
+        const result = await task(log)
+
         for (const frame of this.#broadcasts.splice(0)) {
           this.#outbox.add(frame, [...this.sockets.all.keys()])
         }
@@ -231,7 +231,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       decided: (vertex) => this.#decided(vertex),
     })
 
-    if (this.#isOfNetwork && this.#log.ledger === undefined) {
+    if (this.#isNetworkWide && this.#log.ledger === undefined) {
       await this.#log.foundNetwork()
     }
 
@@ -248,17 +248,20 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     const { payer } = this.sockets.tagsOf(socket)
+
+    // Until the agreement is founded, the only valid frame is a founding vertex.
     if (log.ledger === undefined) {
       if (!this.#maySend(socket)) {
         return this.sockets.close(socket, 'not-allowed')
       }
 
-      if (!(await log.found(peer, bytes, payer))) {
+      const isFounded = await log.found(peer, bytes, payer)
+      if (!isFounded) {
         return this.sockets.close(socket, 'malformed')
       }
 
-      for (const each of this.sockets.all.keys()) {
-        this.#welcome(each, log, '')
+      for (const waiting of this.sockets.all.keys()) {
+        this.#welcome(waiting, log, '')
       }
 
       return
@@ -273,11 +276,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
     // After a restart all peers sync at once, and the responses would not all fit in memory.
     if (isSync(bytes) && this.#outbox.isBusy(socket)) {
       return this.#outbox.retry(socket, () =>
-        this.#enqueue((again) => this.#receive(again, socket, bytes)),
+        this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
       )
     }
 
-    const number = log.ledger.number
+    const numberBefore = log.ledger.number
     const reply = await log.receive(peer, bytes, payer)
     if (reply === undefined) {
       return this.sockets.close(socket, 'malformed')
@@ -287,7 +290,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       this.#outbox.add(reply, [socket])
     }
 
-    if (log.ledger.number > number) {
+    if (log.ledger.number > numberBefore) {
       await this.#sendBans()
     }
   }
@@ -300,15 +303,17 @@ export class AgreementLog extends SocketObject<LogSettings> {
     this.ctx.storage.kv.put(UNSENT + key, { value })
     this.#alarm.noLaterThan(Date.now() + RETRY_MS)
 
-    for (const [socket, each] of this.sockets.all) {
-      if (this.#isBanned(each)) {
+    for (const [socket, attachment] of this.sockets.all) {
+      if (this.#isBanned(attachment)) {
         this.sockets.close(socket, 'not-allowed')
       }
     }
   }
 
   #bansUnder(prefix: string): BanChanges {
-    const entries = [...this.ctx.storage.kv.list<Pick<Entry, 'value'>>({ prefix: `${prefix}ban/` })]
+    const entries = [
+      ...this.ctx.storage.kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` }),
+    ]
     return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
   }
 
@@ -333,9 +338,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   get #reviewEveryMs(): number {
-    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / 12)
+    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / REVIEWS_PER_MEMBER_AGE)
   }
 
+  /** Proposes a new member list for the network's agreement, if a review is due and finds one. */
   async #reviewMembers(): Promise<void> {
     const dueAtMs = this.ctx.storage.kv.get<number>('reviewAtMs') ?? 0
     if (Date.now() < dueAtMs) {
@@ -344,17 +350,21 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
     this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewEveryMs)
     this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
+
     await this.#enqueue(async (log) => {
       this.sockets.sweep()
+
       const connected = [...this.sockets.all]
         .filter(([socket]) => this.#maySend(socket))
-        .map(([socket, each]) => ({
-          ...each,
+        .map(([socket, attachment]) => ({
+          ...attachment,
           connectedForMs: Date.now() - (this.sockets.tagsOf(socket).openedAtMs ?? 0),
         }))
 
-      const members =
-        log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
+      // Before the first decision, the only member is the edge itself.
+      const { ledger } = log
+      const members = ledger === undefined || ledger.number === 1 ? [] : ledger.epoch.members
+
       const next = nextMembers(members, connected, this.#limits.AGREEMENT_MEMBER_AGE_MS)
       if (next !== undefined) {
         await log.proposeMembers(next, connected)
@@ -370,9 +380,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
   }
 
+  /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
-    const own = [...this.sockets.all].filter(([, each]) => each.peer === peer)
-    for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX)) {
+    const own = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
+    const surplus = own.slice(0, -(PEER_SOCKETS_MAX - 1))
+
+    for (const [socket] of surplus) {
       this.sockets.close(socket, 'edge-busy')
     }
 

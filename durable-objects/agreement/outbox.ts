@@ -28,13 +28,19 @@ interface OutboxOwner {
    * Returns the IP address or peer that the socket belongs to, or undefined if the socket is
    * closed.
    */
-  sourceOf(socket: WebSocket): string | undefined
+  findSource(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
   /** Called when too many bytes are queued for the socket. */
   overflowed(socket: WebSocket): void
 }
 
-interface Unread {
+interface SocketQueue {
+  readonly frames: Uint8Array[]
+  bytes: number
+}
+
+/** A large frame that we have sent, and that its socket may still be buffering. */
+interface UnreadFrame {
   readonly socket: WebSocket
   readonly source: string
   readonly bytes: number
@@ -43,14 +49,14 @@ interface Unread {
 
 export class Outbox {
   readonly #owner: OutboxOwner
-  readonly #queues = new Map<WebSocket, { readonly frames: Uint8Array[]; bytes: number }>()
+  readonly #queues = new Map<WebSocket, SocketQueue>()
   /** Each frame is sent to a socket only once, however often the peer requests it. */
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
   readonly #retries = new Map<WebSocket, () => unknown>()
-  #unread: Unread[] = []
+  #unread: UnreadFrame[] = []
   /** The bytes in `#unread`, in total and per address. */
-  #total = 0
-  readonly #ofSource = new Map<string, number>()
+  #unreadBytes = 0
+  readonly #unreadBytesBySource = new Map<string, number>()
   #timer: ReturnType<typeof setTimeout> | undefined
 
   constructor(owner: OutboxOwner) {
@@ -61,7 +67,8 @@ export class Outbox {
     const receivers = this.#receivers.get(frame) ?? new WeakSet()
     this.#receivers.set(frame, receivers)
 
-    for (const socket of sockets.filter((each) => !receivers.has(each))) {
+    const recipients = sockets.filter((socket) => !receivers.has(socket))
+    for (const socket of recipients) {
       const queue = this.#queues.get(socket) ?? { frames: [], bytes: 0 }
       receivers.add(socket)
 
@@ -79,7 +86,7 @@ export class Outbox {
 
   /** Returns true if a large frame for this socket might have to wait. */
   isBusy(socket: WebSocket): boolean {
-    return this.#queues.has(socket) || this.#isFull(this.#owner.sourceOf(socket) ?? '')
+    return this.#queues.has(socket) || this.#isFull(this.#owner.findSource(socket) ?? '')
   }
 
   /**
@@ -91,37 +98,12 @@ export class Outbox {
   }
 
   #flush(): void {
-    const before = this.#unread
-    this.#unread = []
-    this.#total = 0
-    this.#ofSource.clear()
-
-    for (const each of before) {
-      if (each.socket.bufferedAmount > 0 && Date.now() < each.untilMs) {
-        this.#count(each)
-      }
-    }
+    this.#recountUnread()
 
     for (const [socket, queue] of this.#queues) {
-      const source = this.#owner.sourceOf(socket)
-      while (source !== undefined && queue.frames[0] !== undefined) {
-        const [frame] = queue.frames
-        if (frame.length > OUTBOX.smallFrameBytes) {
-          if (this.#isFull(source)) {
-            break
-          }
-
-          this.#count({
-            socket,
-            source,
-            bytes: frame.length,
-            untilMs: Date.now() + OUTBOX.waitMaxMs,
-          })
-        }
-
-        queue.frames.shift()
-        queue.bytes -= frame.length
-        this.#owner.send(socket, frame)
+      const source = this.#owner.findSource(socket)
+      if (source !== undefined) {
+        this.#sendQueued(socket, source, queue)
       }
 
       if (queue.frames.length === 0 || source === undefined) {
@@ -132,21 +114,55 @@ export class Outbox {
     this.#checkLater()
   }
 
-  #count(unread: Unread): void {
+  /** Sends a socket's frames in order, and stops at the first large one that has to wait. */
+  #sendQueued(socket: WebSocket, source: string, queue: SocketQueue): void {
+    while (queue.frames[0] !== undefined) {
+      const [frame] = queue.frames
+
+      if (frame.length > OUTBOX.smallFrameBytes) {
+        if (this.#isFull(source)) {
+          return
+        }
+
+        const untilMs = Date.now() + OUTBOX.waitMaxMs
+        this.#countUnread({ socket, source, bytes: frame.length, untilMs })
+      }
+
+      queue.frames.shift()
+      queue.bytes -= frame.length
+      this.#owner.send(socket, frame)
+    }
+  }
+
+  /** Forgets the frames that have been read, or that have delayed others for long enough. */
+  #recountUnread(): void {
+    const previous = this.#unread
+    this.#unread = []
+    this.#unreadBytes = 0
+    this.#unreadBytesBySource.clear()
+
+    for (const unread of previous) {
+      if (unread.socket.bufferedAmount > 0 && Date.now() < unread.untilMs) {
+        this.#countUnread(unread)
+      }
+    }
+  }
+
+  #countUnread(unread: UnreadFrame): void {
+    const { source, bytes } = unread
+
     this.#unread.push(unread)
-    this.#total += unread.bytes
-    this.#ofSource.set(unread.source, (this.#ofSource.get(unread.source) ?? 0) + unread.bytes)
+    this.#unreadBytes += bytes
+    this.#unreadBytesBySource.set(source, (this.#unreadBytesBySource.get(source) ?? 0) + bytes)
   }
 
   #isFull(source: string): boolean {
-    return (
-      this.#total >= OUTBOX.unreadMax ||
-      (this.#ofSource.get(source) ?? 0) >= OUTBOX.addressUnreadMax
-    )
+    const sourceBytes = this.#unreadBytesBySource.get(source) ?? 0
+    return this.#unreadBytes >= OUTBOX.unreadMax || sourceBytes >= OUTBOX.addressUnreadMax
   }
 
   #checkLater(): void {
-    if (this.#queues.size + this.#retries.size === 0) {
+    if (this.#queues.size === 0 && this.#retries.size === 0) {
       return
     }
 
@@ -154,7 +170,8 @@ export class Outbox {
       this.#timer = undefined
       this.#flush()
 
-      for (const [socket, task] of [...this.#retries].filter(([each]) => !this.isBusy(each))) {
+      const due = [...this.#retries].filter(([socket]) => !this.isBusy(socket))
+      for (const [socket, task] of due) {
         this.#retries.delete(socket)
         task()
       }

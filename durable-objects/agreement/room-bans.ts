@@ -2,7 +2,7 @@
 // ban. The room stores the bans, so that a join needs no call to another object. The edge cannot
 // tell who knows a room's password, so it enforces bans only in rooms without passwords.
 
-import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
+import { findRoomSetting, type RoomLists } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasPasswordProof } from '../../protocol/core/room/key/credentials.ts'
@@ -21,7 +21,7 @@ const NO_PASSWORDS: Refusal = {
     'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
-export function userIdOf(lease: Pick<Lease, 'user'> | undefined): string | undefined {
+export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | undefined {
   return lease && (JSON.parse(lease.user) as { userId?: string }).userId
 }
 
@@ -31,15 +31,15 @@ export function userIdOf(lease: Pick<Lease, 'user'> | undefined): string | undef
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
-  if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') {
+  if (findRoomSetting(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') {
     return undefined
   }
 
   const { kv } = room.ctx.storage
-  const isBanned: BanTest = (peer, lease) =>
-    [peerIdText(peer), userIdOf(lease)].some(
-      (each) => each !== undefined && kv.get(`ban/${each}`) === true,
-    )
+  const isBanned: BanTest = (peer, lease) => {
+    const names = [peerIdText(peer), readUserId(lease)]
+    return names.some((name) => name !== undefined && kv.get(`ban/${name}`) === true)
+  }
 
   return {
     observe() {},
@@ -51,8 +51,8 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
       return isBanned(peer, lease) ? BANNED : undefined
     },
     call(changes) {
-      for (const [key, isBanned] of changes as BanChanges) {
-        if (!isBanned) {
+      for (const [key, isImposed] of changes as BanChanges) {
+        if (!isImposed) {
           kv.delete(key)
         } else if (kv.get(key) !== true) {
           kv.put(key, true)

@@ -16,7 +16,12 @@ import {
   encodeMessage,
   sortPeers,
 } from '../../protocol/agreement/crypto/wire.ts'
-import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
+import {
+  Epoch,
+  Ledger,
+  type LedgerEntries,
+  type LedgerEntry,
+} from '../../protocol/agreement/ledger.ts'
 import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import {
   type LogEffect,
@@ -46,6 +51,7 @@ export interface LogOwner {
   decided(vertex: Vertex): void
 }
 
+/** The number of the decision in progress, and the total size of all earlier decisions. */
 interface Head {
   readonly number: number
   readonly bytes: number
@@ -55,12 +61,13 @@ interface Head {
  * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's
  * checkpoint certificate for that decision.
  */
-interface Newest {
+interface NewestDecision {
   readonly number: number
   readonly signed?: Uint8Array
 }
 
-const newestRow = (number: number) => `newest/${`${number}`.padStart(10, '0')}`
+/** The number is padded, so that the rows are listed in the order of their decisions. */
+const newestRow = (number: number) => `newest/${String(number).padStart(10, '0')}`
 
 export class StoredLog {
   /** The id of the edge's key for this agreement. */
@@ -110,15 +117,13 @@ export class StoredLog {
     }
 
     const { vertex } = message
-    if (
-      vertex.key !== 'founding' ||
-      vertex.proposer !== peer ||
-      (vertex.value as string[])[0] !== this.edge
-    ) {
+    const isOwnFounding = vertex.key === 'founding' && vertex.proposer === peer
+    if (!isOwnFounding || (vertex.value as string[])[0] !== this.edge) {
       return false
     }
 
-    if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex))) {
+    const room = await roomHash(suite.hash, this.#owner.name)
+    if (!(await isSignedFor(suite, room, vertex))) {
       return false
     }
 
@@ -147,15 +152,17 @@ export class StoredLog {
     await this.#load()
   }
 
+  /** Proposes a member list for the network's agreement, unless that list is already open. */
   async proposeMembers(
     members: readonly string[],
     connected: readonly Omit<Caller, 'pass'>[],
   ): Promise<void> {
     const { founding, number, open } = this.ledger as Ledger
     const value = sortPeers(members)
-    if (
-      [...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)
-    ) {
+
+    const isSameList = (vertex: Vertex) =>
+      vertex.key === 'members' && String(vertex.value) === String(value)
+    if ([...open.values()].some(isSameList)) {
       return
     }
 
@@ -172,10 +179,11 @@ export class StoredLog {
     }
 
     const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
-    await this.#dispatch(
-      this.edge,
-      number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex),
-    )
+
+    // There are no members yet who could vote on the first list, so the edge decides it alone.
+    const message: Message =
+      number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex)
+    await this.#dispatch(this.edge, message)
   }
 
   /**
@@ -194,19 +202,23 @@ export class StoredLog {
    */
   async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
-    const last = kv.get<Entry>('entry/members')?.number ?? 0
+    const last = kv.get<LedgerEntry>('entry/members')?.number ?? 0
     if (first > last) {
-      return this.#since(first)
+      return this.#messagesSince(first)
     }
 
     const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
+    const rows = [...kv.list<NewestDecision>(range)]
     const messages: Uint8Array[] = []
-    const rows = [...kv.list<Newest>(range)]
+
     for (const [row, { number, signed }] of rows) {
       let bytes = signed
       if (bytes === undefined) {
-        const decision = await decodeMessage(suite.hash, kv.get(`decision/${number}`) as Uint8Array)
-        bytes = encodeMessage(await this.#certify(number, (decision as Certificate).vertex)).slice()
+        const stored = kv.get(`decision/${number}`) as Uint8Array
+        const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
+        const certificate = await this.#certify(number, vertex)
+
+        bytes = encodeMessage(certificate).slice()
         kv.put(row, { number, signed: bytes })
       }
 
@@ -214,7 +226,8 @@ export class StoredLog {
     }
 
     const isComplete = rows.at(-1)?.[1].number === last
-    return [...messages, ...(isComplete ? this.#since(last + 1) : [this.#headMessage()])]
+    const ending = isComplete ? this.#messagesSince(last + 1) : [this.#headMessage()]
+    return [...messages, ...ending]
   }
 
   /**
@@ -228,11 +241,12 @@ export class StoredLog {
     }
 
     if (message.kind === 'sync') {
-      return encodeBatch(
-        message.takesCheckpoint && this.ledger?.isOfNetwork
-          ? await this.#checkpointFrom(message.number)
-          : this.#since(message.number),
-      )
+      const wantsCheckpoint = message.takesCheckpoint && this.ledger?.isNetworkWide
+      const messages = wantsCheckpoint
+        ? await this.#checkpointFrom(message.number)
+        : this.#messagesSince(message.number)
+
+      return encodeBatch(messages)
     }
 
     if (message.kind === 'proposal' && message.vertex.proposer !== from) {
@@ -246,7 +260,8 @@ export class StoredLog {
     }
 
     const effects = await this.#dispatch(from, message)
-    if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store'))) {
+    const wasStored = effects.some(({ kind }) => kind.startsWith('store'))
+    if (cost !== undefined && !wasStored) {
       budget.refund(payer, cost)
     }
 
@@ -262,20 +277,28 @@ export class StoredLog {
     return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
   }
 
-  #since(first: number): readonly Uint8Array[] {
+  /**
+   * Returns the response to a `sync`: the decisions from `first` on, and if they all fit, the
+   * messages of the decision in progress.
+   */
+  #messagesSince(first: number): readonly Uint8Array[] {
     const { ledger, current } = this.#machine as LogMachine
     const messages: Uint8Array[] = []
     let number = Math.max(1, first)
-    for (let bytes = 0; number < ledger.number && bytes < SYNC_BYTES; number++) {
+    let bytes = 0
+
+    while (number < ledger.number && bytes < SYNC_BYTES) {
       const decision = this.#owner.kv.get<Uint8Array>(`decision/${number}`) as Uint8Array
       messages.push(decision)
       bytes += decision.length
+      number++
     }
 
     const rest = number === ledger.number ? current : []
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
   }
 
+  /** Restores the machine from storage, unless the agreement has not been founded yet. */
   async #load(): Promise<void> {
     const { kv } = this.#owner
     const founding = kv.get<Vertex>('founding')
@@ -283,10 +306,10 @@ export class StoredLog {
       return
     }
 
-    const entries: Entries = {
-      get: (key) => kv.get<Entry>(`entry/${key}`),
+    const entries: LedgerEntries = {
+      get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
       set: (key, entry) => {
-        if (this.ledger?.isOfNetwork) {
+        if (this.ledger?.isNetworkWide) {
           kv.delete(newestRow(entries.get(key)?.number ?? 0))
           kv.put(newestRow(entry.number), { number: entry.number })
         }
@@ -295,12 +318,8 @@ export class StoredLog {
       },
     }
 
-    const ledger = new Ledger(
-      founding,
-      entries,
-      this.#head.number,
-      new Epoch(kv.get<Vertex>('epoch') ?? founding),
-    )
+    const epoch = new Epoch(kv.get<Vertex>('epoch') ?? founding)
+    const ledger = new Ledger(founding, entries, this.#head.number, epoch)
 
     const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
     for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) {

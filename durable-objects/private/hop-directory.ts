@@ -41,14 +41,8 @@ export class HopDirectory implements HopDirectoryService {
     this.#tables = new Tables(ctx.storage, migrations)
 
     const db = this.#tables.read()
-    this.#rows = new Map(
-      db
-        ?.select()
-        .from(hops)
-        .all()
-        .map((row) => [row.id, row]),
-    )
-
+    const rows = db?.select().from(hops).all() ?? []
+    this.#rows = new Map(rows.map((row) => [row.id, row]))
     this.#frozen = db?.select().from(rounds).get() ?? { one: 1, atMs: 0, hops: [] }
   }
 
@@ -58,9 +52,9 @@ export class HopDirectory implements HopDirectoryService {
 
     // Everyone gets the same list during one polling period (a round). If the list could change
     // during a round, a hop could identify users by serving each of them a different key.
-    const roundOf = (atMs: number) =>
-      Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
-    if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) {
+    const roundMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
+    const roundAt = (atMs: number) => Math.floor(atMs / roundMs)
+    if (roundAt(Date.now()) !== roundAt(this.#frozen.atMs)) {
       this.#freeze(rows)
     }
 
@@ -123,10 +117,9 @@ export class HopDirectory implements HopDirectoryService {
       return
     }
 
-    this.#save({
-      ...row,
-      stored: [...row.stored.slice(1 - LISTED_TICKS * TICK_PUTS_MAX), { id, atMs: Date.now() }],
-    })
+    const idsMax = LISTED_TICKS * TICK_PUTS_MAX
+    const stored = [...row.stored, { id, atMs: Date.now() }].slice(-idsMax)
+    this.#save({ ...row, stored })
   }
 
   /**
@@ -159,14 +152,13 @@ export class HopDirectory implements HopDirectoryService {
     this.#rows.set(row.id, row)
   }
 
+  /** Deletes the hops that have not renewed their entries in time, and returns the others. */
   #current(): Row[] {
     for (const [id, { renewedAtMs }] of this.#rows) {
-      if (Date.now() - renewedAtMs < this.#listedMs) {
-        continue
+      if (Date.now() - renewedAtMs >= this.#listedMs) {
+        this.#rows.delete(id)
+        this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
       }
-
-      this.#rows.delete(id)
-      this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
     }
 
     return [...this.#rows.values()]

@@ -9,75 +9,7 @@
 
 import { isPeerId } from '../core/identity/peer-id.ts'
 import { OPEN_PROPOSALS_MAX } from './limits.ts'
-import type { Certificate, Phase, Vertex, Vote } from './types.ts'
-
-/**
- * Counts which open proposals each member approves. The leader of a round uses the counts to choose
- * a proposal.
- */
-export class Approvals {
-  readonly #ofMember = new Map<string, ReadonlySet<string>>()
-  readonly #counts = new Map<string, number>()
-
-  /** Replaces all approvals of the member. */
-  set(member: string, vertices: readonly string[]): void {
-    for (const id of this.#ofMember.get(member) ?? []) {
-      this.#count(id, -1)
-    }
-
-    const approved = new Set(vertices)
-    for (const id of approved) {
-      this.#count(id, 1)
-    }
-
-    this.#ofMember.set(member, approved)
-  }
-
-  /** Returns the open vertices that over two thirds of the validators approve. */
-  candidates({ open, epoch }: Ledger): readonly Vertex[] {
-    const needed = epoch.quorum
-    if (this.#ofMember.size < needed) {
-      return []
-    }
-
-    return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= needed)
-  }
-
-  #count(id: string, change: number): void {
-    const count = (this.#counts.get(id) ?? 0) + change
-    if (count === 0) {
-      this.#counts.delete(id)
-    } else {
-      this.#counts.set(id, count)
-    }
-  }
-}
-
-/** The votes of one round. Only the first vote of a signer in each phase counts. */
-export class Tally {
-  readonly #votes = new Map<Phase, Map<string, Vote>>()
-
-  /** Adds a vote. Returns a certificate if this vote completes a quorum. */
-  add(vote: Vote, vertex: Vertex, epoch: Epoch): Certificate | undefined {
-    const { phase, number, round } = vote
-    const all = this.#votes.get(phase) ?? new Map<string, Vote>()
-    if (all.has(vote.signer)) {
-      return undefined
-    }
-
-    this.#votes.set(phase, all.set(vote.signer, vote))
-
-    const needed = phase === 'offer' ? 1 : epoch.quorum
-    if (all.size < needed) {
-      return undefined
-    }
-
-    const votes = [...all.values()].filter((each) => each.vertex === vertex.id)
-    return votes.length === needed
-      ? { kind: 'certificate', phase, number, round, vertex, votes }
-      : undefined
-  }
-}
+import type { Vertex } from './types.ts'
 
 /**
  * Names the device that generated an identity. It holds the vote of a member whose devices were
@@ -109,7 +41,7 @@ export class Epoch {
     this.namesValidators = validators.length > 0
     this.validators = this.namesValidators ? validators : this.members
     this.devices = new Map(
-      this.validators.map((peer, at) => [peer, devices[at] ?? ORIGINAL_DEVICE]),
+      this.validators.map((peer, index) => [peer, devices[index] ?? ORIGINAL_DEVICE]),
     )
   }
 
@@ -123,11 +55,9 @@ export class Epoch {
 
   /** The number of votes that a quorum needs, which is just over two thirds of the validators. */
   get quorum(): number {
-    return quorumOf(this.validators.length)
+    return Math.floor((2 * this.validators.length) / 3) + 1
   }
 }
-
-export const quorumOf = (count: number): number => Math.floor((2 * count) / 3) + 1
 
 /** Returns true if the built-in rules depend on this key's value. */
 export const isRuleKey = (key: string): boolean =>
@@ -135,17 +65,18 @@ export const isRuleKey = (key: string): boolean =>
 
 export const isHousekeeping = (key: string): boolean =>
   key.startsWith('device/') || key.startsWith('withdrawn/')
+
 export const withdrawalKey = ({ proposer, id }: Vertex): string => `withdrawn/${proposer}/${id}`
 
 /** The newest decision for a key. The value is included only if the rules depend on it. */
-export interface Entry {
+export interface LedgerEntry {
   readonly number: number
   readonly value: unknown
 }
 
-export interface Entries {
-  get(key: string): Entry | undefined
-  set(key: string, entry: Entry): unknown
+export interface LedgerEntries {
+  get(key: string): LedgerEntry | undefined
+  set(key: string, entry: LedgerEntry): unknown
 }
 
 /** The reason why the rules do not allow a vertex to be decided. */
@@ -165,11 +96,11 @@ export class Ledger {
   number: number
   /** Open proposals, keyed by id in order of arrival. */
   readonly open = new Map<string, Vertex>()
-  readonly #entries: Entries
+  readonly #entries: LedgerEntries
 
   constructor(
     founding: Vertex,
-    entries: Entries = new Map(),
+    entries: LedgerEntries = new Map(),
     number = 1,
     epoch = new Epoch(founding),
   ) {
@@ -183,7 +114,7 @@ export class Ledger {
   /**
    * True for a network-wide agreement. The edge founds such an agreement and proposes its members.
    */
-  get isOfNetwork(): boolean {
+  get isNetworkWide(): boolean {
     return this.founding.proposer === this.edge
   }
 
@@ -193,7 +124,7 @@ export class Ledger {
    * member list. With a checkpoint, a new peer does not have to download all earlier member lists.
    */
   get takesCheckpoint(): boolean {
-    return this.isOfNetwork && this.epoch.id === this.founding.id
+    return this.isNetworkWide && this.epoch.id === this.founding.id
   }
 
   isBanned(peerOrUser: string): boolean {
@@ -225,7 +156,7 @@ export class Ledger {
       return 'unknown-past'
     }
 
-    if ((this.#entries.get(key)?.number ?? 0) > seen) {
+    if (this.#isDecidedAfter(key, seen)) {
       return 'conflict'
     }
 
@@ -237,36 +168,21 @@ export class Ledger {
       return 'restricted'
     }
 
-    // A new list must not move the votes of the members who stay. A move that its proposer has not
-    // seen overrides the list. If it were a conflict instead, one member could veto every list by
-    // moving its vote.
-    for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : []) {
-      if (
-        device !== (this.deviceOf(peer) ?? device) &&
-        (this.#entries.get(`device/${peer}`)?.number ?? 0) <= seen
-      ) {
-        return 'conflict'
-      }
+    if (key === 'members' && this.#movesVotes(vertex)) {
+      return 'conflict'
     }
 
-    if (this.isOfNetwork && key === 'members') {
-      return proposer === this.edge && this.#isSmallChange(value as string[])
-        ? undefined
-        : 'restricted'
+    if (this.isNetworkWide && key === 'members') {
+      const isAllowed = proposer === this.edge && this.#isSmallChange(value as string[])
+      return isAllowed ? undefined : 'restricted'
     }
 
     if (!this.epoch.isValidator(proposer) || this.isBanned(proposer)) {
       return 'not-a-validator'
     }
 
-    if (key !== 'members' && !key.startsWith('ban/') && !key.startsWith('role/')) {
-      return undefined
-    }
-
-    const owner = this.#value('owner') ?? proposer
-    return owner === proposer || this.#value(`role/${proposer}`) === 'moderator'
-      ? undefined
-      : 'restricted'
+    const needsModerator = key === 'members' || key.startsWith('ban/') || key.startsWith('role/')
+    return needsModerator && !this.#mayModerate(proposer) ? 'restricted' : undefined
   }
 
   /**
@@ -317,7 +233,7 @@ export class Ledger {
 
     this.open.delete(vertex.id)
 
-    const closed = [...this.open.values()].filter((each) => this.objection(each) !== undefined)
+    const closed = [...this.open.values()].filter((other) => this.objection(other) !== undefined)
     for (const { id } of closed) {
       this.open.delete(id)
     }
@@ -329,19 +245,52 @@ export class Ledger {
     return this.#entries.get(key)?.value
   }
 
+  #isDecidedAfter(key: string, number: number): boolean {
+    return (this.#entries.get(key)?.number ?? 0) > number
+  }
+
+  /** While the agreement has no owner, every validator may moderate. */
+  #mayModerate(peer: string): boolean {
+    const owner = this.#value('owner') ?? peer
+    return owner === peer || this.#value(`role/${peer}`) === 'moderator'
+  }
+
+  /**
+   * A new list must not move the votes of the members who stay. A move that its proposer has not
+   * seen overrides the list. If it were a conflict instead, one member could veto every list by
+   * moving its vote.
+   */
+  #movesVotes(list: Vertex): boolean {
+    for (const [peer, device] of new Epoch(list).devices) {
+      const current = this.deviceOf(peer)
+      const isMoved = current !== undefined && current !== device
+
+      if (isMoved && !this.#isDecidedAfter(`device/${peer}`, list.seen)) {
+        return true
+      }
+    }
+
+    return false
+  }
+
+  /** The first list is exempt from the limit, because it only replaces the edge. */
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
     const remaining = next.filter((peer) => this.epoch.isValidator(peer)).length
-    return (
-      this.number === 1 ||
-      members.length + next.length - 2 * remaining <= changesMax(members.length)
-    )
+    const removed = members.length - remaining
+    const added = next.length - remaining
+
+    return this.number === 1 || removed + added <= changesMax(members.length)
   }
 }
 
 /** Returns how many members one decision may add to or remove from a network-wide agreement. */
 export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
+/** Matches 16 bytes in canonical base64url. */
+const DEVICE_NAME = /^[\w-]{21}[AQgw]$/
+
+/** Checks the value of a key that has built-in rules. */
 function isValid(key: string, value: unknown): boolean {
   if (key === 'owner') {
     return value === null || isPeerId(value as string)
@@ -352,13 +301,12 @@ function isValid(key: string, value: unknown): boolean {
   }
 
   if (key.startsWith('role/')) {
-    return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
+    const peer = key.slice('role/'.length)
+    return isPeerId(peer) && (value === null || typeof value === 'string')
   }
 
   if (key.startsWith('device/')) {
-    return (
-      key.split('/').length === 2 && typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
-    )
+    return key.split('/').length === 2 && typeof value === 'string' && DEVICE_NAME.test(value)
   }
 
   if (key.startsWith('withdrawn/')) {

@@ -12,6 +12,11 @@ const NETWORK_MEMBERS_MIN = 4
  * Maximum number of network members from one IP address block, unless tokens identify their users.
  */
 const BLOCK_MEMBERS_MAX = 4
+/**
+ * Added to the age of existing members, so that they rank above all other applicants and do not
+ * lose their membership by reconnecting.
+ */
+const MEMBER_SENIORITY_MS = 2 ** 40
 
 export interface Applicant {
   readonly peer: string
@@ -29,30 +34,7 @@ export function nextMembers(
   connected: readonly Applicant[],
   ageMs: number,
 ): readonly string[] | undefined {
-  // Existing members rank above all other applicants, so that a member does not lose its membership
-  // by reconnecting.
-  const ageOf = ({ peer, connectedForMs }: Applicant) =>
-    connectedForMs + (members.includes(peer) ? 2 ** 40 : 0)
-  const wanted = new Set<string>()
-  const counts = new Map<string, number>()
-
-  for (const applicant of connected
-    .filter((each) => ageOf(each) >= ageMs)
-    .sort((a, b) => ageOf(b) - ageOf(a))) {
-    const { peer, userId, block } = applicant
-    const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
-    const count = counts.get(group) ?? 0
-
-    if (wanted.has(peer) || wanted.size === VALIDATORS_MAX) {
-      continue
-    }
-
-    if (count < (userId === undefined ? BLOCK_MEMBERS_MAX : 1)) {
-      wanted.add(peer)
-    }
-
-    counts.set(group, count + 1)
-  }
+  const wanted = chooseApplicants(members, connected, ageMs)
 
   if (members.length === 0) {
     return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
@@ -69,8 +51,40 @@ export function nextMembers(
     return undefined
   }
 
-  return [
-    ...members.filter((peer) => !changes.includes(peer)),
-    ...changes.filter((peer) => wanted.has(peer)),
-  ]
+  const staying = members.filter((peer) => !changes.includes(peer))
+  const added = changes.filter((peer) => wanted.has(peer))
+  return [...staying, ...added]
+}
+
+/** Chooses the longest-connected applicants, within the limits per user and per address block. */
+function chooseApplicants(
+  members: readonly string[],
+  connected: readonly Applicant[],
+  ageMinMs: number,
+): Set<string> {
+  const age = ({ peer, connectedForMs }: Applicant) =>
+    connectedForMs + (members.includes(peer) ? MEMBER_SENIORITY_MS : 0)
+  const oldestFirst = connected
+    .filter((applicant) => age(applicant) >= ageMinMs)
+    .sort((a, b) => age(b) - age(a))
+
+  const chosen = new Set<string>()
+  const groupSizes = new Map<string, number>()
+
+  for (const { peer, userId, block } of oldestFirst) {
+    if (chosen.has(peer) || chosen.size === VALIDATORS_MAX) {
+      continue
+    }
+
+    const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
+    const groupSize = groupSizes.get(group) ?? 0
+    const groupSizeMax = userId === undefined ? BLOCK_MEMBERS_MAX : 1
+    if (groupSize < groupSizeMax) {
+      chosen.add(peer)
+    }
+
+    groupSizes.set(group, groupSize + 1)
+  }
+
+  return chosen
 }

@@ -21,7 +21,11 @@ export interface Caller {
 
 const roomList = (purpose: string) =>
   text(purpose, '', 'must be a list of rooms, separated by commas', (list) => {
-    const patterns = list.split(',').flatMap((pattern) => pattern.trim() || [])
+    const patterns = list
+      .split(',')
+      .map((pattern) => pattern.trim())
+      .filter((pattern) => pattern !== '')
+
     return patterns.every(isRoomName) ? patterns : undefined
   })
 
@@ -48,7 +52,9 @@ export const AGREEMENT_LOG_LIMITS = {
  * A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms.
  */
 export function matchesRoom(patterns: readonly string[], room: string): boolean {
-  const isPrefix = (each: string) => each.endsWith('*') && room.startsWith(each.slice(0, -1))
+  const isPrefix = (pattern: string) =>
+    pattern.endsWith('*') && room.startsWith(pattern.slice(0, -1))
+
   return patterns.includes(room) || (!isReservedName(room) && patterns.some(isPrefix))
 }
 
@@ -58,7 +64,7 @@ export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_R
  * Returns the setting that lists the room, or undefined if the room is not allowed to have an
  * agreement.
  */
-export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | undefined {
+export function findRoomSetting(env: RoomLists, room: string): keyof RoomLists | undefined {
   return (['AGREEMENT_PASSWORD_ROOMS', 'AGREEMENT_ROOMS'] as const).find((name) =>
     matchesRoom(AGREEMENT_SETTINGS[name].read(name, env[name]), room),
   )
@@ -69,5 +75,6 @@ export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | u
  * separated by a line break, a character that room names cannot contain.
  */
 export function agreementObjectName(network: string, room: string, tag: string): string {
-  return roomObjectName(network, room) + (tag && `\n${tag}`)
+  const name = roomObjectName(network, room)
+  return tag === '' ? name : `${name}\n${tag}`
 }

@@ -28,6 +28,8 @@ export const GATHER_MS_MAX = 10_000
  * outweighs the benefit of avoiding relays.
  */
 export const RING_PEERS_MAX = 8
+/** The longest round trip that fits into the two bytes of a `ready` frame. */
+export const ROUND_TRIP_MS_MAX = 0xffff
 /** How many rounds one call attempts before it fails with `peer-unreachable`. */
 export const ATTEMPTS_MAX = 4
 

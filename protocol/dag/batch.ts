@@ -7,7 +7,7 @@ import * as t from '../core/base/codec.ts'
 import {
   CHECKPOINT,
   type Checkpoint,
-  digestOf,
+  computeDigest,
   ORDER,
   SUMMARY,
   type Vertex,
@@ -16,7 +16,24 @@ import { DATA_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 
 /** Changes the data for one vertex, and returns false if the vertex has lost a conflict. */
 export type Apply = (vertex: Vertex, data: Map<string, unknown>) => boolean
-export type Batch = ReturnType<typeof outcomeOf>['batch']
+
+export interface Batch {
+  /** The number of the checkpoint that this batch leads to. */
+  readonly number: number
+  /** In their final order. */
+  readonly vertices: readonly Vertex[]
+  /** The encoded `ORDER`. */
+  readonly order: Uint8Array
+  /** The encoded `SUMMARY`, which is the value that the agreement decides. */
+  readonly summary: Uint8Array
+  /** The hash of the summary, which names the batch in requests. */
+  readonly digest: string
+}
+
+export interface Outcome {
+  readonly checkpoint: Checkpoint
+  readonly batch: Batch
+}
 
 export const FIRST_CHECKPOINT: Checkpoint = {
   number: 0,
@@ -24,10 +41,10 @@ export const FIRST_CHECKPOINT: Checkpoint = {
   data: encodeCbor([new Map()], 'data'),
 }
 
-export const bytesOf = (vertices: readonly Vertex[]): number =>
+export const totalBytes = (vertices: readonly Vertex[]): number =>
   vertices.reduce((sum, { bytes }) => sum + bytes.length, 0)
 
-export const dataOf = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
+export const decodeData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
 
 /**
  * Returns true if no decision after the checkpoint with this number may include the vertex. The id
@@ -37,19 +54,55 @@ export const isExpired = (id: string, number: number): boolean =>
   Number.parseInt(id, 10) + LIFETIME_CHECKPOINTS <= number
 
 /** Returns the ids of those vertices that have no child among them. */
-export function tipsOf(vertices: readonly Vertex[]): string[] {
+export function findTips(vertices: readonly Vertex[]): string[] {
   const parents = new Set(vertices.flatMap(({ parents }) => parents))
   return vertices.map(({ id }) => id).filter((id) => !parents.has(id))
 }
 
-/**
- * Applies vertices in their final order, and returns their batch and the next checkpoint. The
- * batch's `order` and `summary` are encoded, and its `digest`, the hash of the summary, names it in
- * requests.
- */
-export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply: Apply) {
-  const applyFor = (authors: readonly string[]) => {
-    const map = dataOf(before)
+/** Applies vertices in their final order, and returns their batch and the next checkpoint. */
+export function computeOutcome(
+  before: Checkpoint,
+  vertices: readonly Vertex[],
+  apply: Apply,
+): Outcome {
+  const applied = applyWhatFits(before, vertices, apply)
+
+  const number = before.number + 1
+  const finalIds = [...before.recent, ...vertices.map(({ id }) => id)]
+  const recent = finalIds.filter((id) => !isExpired(id, number))
+  const checkpoint: Checkpoint = { number, recent, data: applied?.data ?? before.data }
+
+  const entries = vertices.map(({ id }, index) => ({
+    id,
+    isAccepted: applied?.results[index] ?? false,
+  }))
+  const order = t.encode(ORDER, entries)
+  const summary = t.encode(SUMMARY, {
+    number,
+    order: computeDigest(order),
+    checkpoint: computeDigest(t.encode(CHECKPOINT, checkpoint)),
+    tips: findTips(vertices),
+  })
+
+  return { checkpoint, batch: { number, vertices, order, summary, digest: computeDigest(summary) } }
+}
+
+interface Applied {
+  /** The authors whose vertices were applied. Those of all other authors are declined. */
+  readonly authors: readonly string[]
+  /** Whether each vertex was accepted. */
+  readonly results: readonly boolean[]
+  readonly data: Uint8Array
+}
+
+/** Returns undefined if no author's vertices can be applied without making the data too large. */
+function applyWhatFits(
+  before: Checkpoint,
+  vertices: readonly Vertex[],
+  apply: Apply,
+): Applied | undefined {
+  const applyFor = (authors: readonly string[]): Applied | undefined => {
+    const map = decodeData(before)
     const results = vertices.map((vertex) => authors.includes(vertex.author) && apply(vertex, map))
     const data = encodeData(map)
 
@@ -57,32 +110,32 @@ export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply
   }
 
   const authors = [...new Set(vertices.map(({ author }) => author))]
-
-  // If the data does not fit, we add one author at a time, so that a hostile one cannot have the
-  // vertices of the others declined.
-  let applied = applyFor(authors)
-  for (const author of applied ? [] : authors) {
-    applied = applyFor([...(applied?.authors ?? []), author]) ?? applied
+  const complete = applyFor(authors)
+  if (complete !== undefined) {
+    return complete
   }
 
-  const entries = vertices.map(({ id }, at) => ({ id, isAccepted: Boolean(applied?.results[at]) }))
-  const number = before.number + 1
-  const recent = [...before.recent, ...vertices.map(({ id }) => id)].filter(
-    (id) => !isExpired(id, number),
-  )
-  const checkpoint: Checkpoint = { number, recent, data: applied?.data ?? before.data }
-  const order = t.encode(ORDER, entries)
-  const hashes = { order: digestOf(order), checkpoint: digestOf(t.encode(CHECKPOINT, checkpoint)) }
-  const summary = t.encode(SUMMARY, { number, ...hashes, tips: tipsOf(vertices) })
+  // We add one author at a time, so that a hostile one cannot have the vertices of the others
+  // declined.
+  let applied: Applied | undefined
+  for (const author of authors) {
+    const fitting = applied?.authors ?? []
+    applied = applyFor([...fitting, author]) ?? applied
+  }
 
-  return { checkpoint, batch: { number, vertices, order, summary, digest: digestOf(summary) } }
+  return applied
 }
 
 function encodeData(map: Map<string, unknown>): Uint8Array | undefined {
   try {
     const data = encodeCbor([map], 'data')
-    // Nobody could continue from a checkpoint that cannot be decoded.
-    return data.length <= DATA_BYTES_MAX && decodeCbor(data) ? data : undefined
+    if (data.length > DATA_BYTES_MAX) {
+      return undefined
+    }
+
+    // Nobody could continue from a checkpoint that cannot be decoded, so make sure that it can.
+    decodeCbor(data)
+    return data
   } catch {
     // A hostile value can be nested so deeply that the data cannot be encoded or decoded. That must
     // not halt the DAG, so it counts as too large.

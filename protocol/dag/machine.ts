@@ -18,7 +18,14 @@ import * as t from '../core/base/codec.ts'
 import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
 import { NEVER } from '../core/base/units.ts'
-import { type Apply, type Batch, bytesOf, FIRST_CHECKPOINT, outcomeOf } from './batch.ts'
+import {
+  type Apply,
+  type Batch,
+  computeOutcome,
+  FIRST_CHECKPOINT,
+  type Outcome,
+  totalBytes,
+} from './batch.ts'
 import * as wire from './crypto/wire.ts'
 import {
   answerRateFor,
@@ -27,7 +34,7 @@ import {
   LIFETIME_CHECKPOINTS,
   type Roles,
 } from './limits.ts'
-import { type Find, Pool } from './pool.ts'
+import { type FindVertex, Pool } from './pool.ts'
 import { type Peer, RequestSchedule, WAIT_MIN_MS } from './requests.ts'
 
 /** How often the machine checks its deadlines while it has ready vertices. */
@@ -105,17 +112,15 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly history: Batch[] = []
   readonly #context: Context
   readonly #effects: Effect[] = []
-  /**
-   * The decisions after our checkpoint, by number, and the proposals that we have not approved yet,
-   * by id.
-   */
+  /** The decisions after our checkpoint, by number. */
   readonly #decided = new Map<number, Claim>()
-  readonly #questions = new Map<string, Claim>()
+  /** The proposals that we have not approved yet, by id. */
+  readonly #unapproved = new Map<string, Claim>()
   /**
    * The batches that may be decided next, by digest. None is dropped before the decision, because
    * it may be locked.
    */
-  readonly #candidates = new Map<string, ReturnType<typeof outcomeOf>>()
+  readonly #candidates = new Map<string, Outcome>()
   /**
    * We compute one proposal of each member for each decision. That bounds the work and memory that
    * a hostile proposer can cost us.
@@ -140,15 +145,16 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   receive(input: Input, nowMs: number): readonly Effect[] {
-    const { pool, checkpoint } = this
+    const { pool } = this
+    const checkpointBefore = this.checkpoint
     this.#handle(input, nowMs)
 
-    const received = new Map(
-      input.kind === 'vertices' ? input.vertices.map((each) => [each.id, each]) : [],
-    )
+    const vertices = input.kind === 'vertices' ? input.vertices : []
+    const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+    const find: FindVertex = (id) => pool.pending.get(id) ?? received.get(id)
 
     // Decided vertices need no validation, because a quorum has done that.
-    while (this.#replay((id) => pool.pending.get(id) ?? received.get(id))) {}
+    while (this.#replayNext(find)) {}
 
     for (const vertex of received.values()) {
       if (!this.#admit(vertex)) {
@@ -160,29 +166,34 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#effects.push({ kind: 'ready', vertex })
     }
 
-    for (const id of this.#questions.keys()) {
+    for (const id of this.#unapproved.keys()) {
       if (!this.#context.isOpen(id)) {
-        this.#questions.delete(id)
+        this.#unapproved.delete(id)
       }
     }
 
+    const hasAdvanced = this.checkpoint !== checkpointBefore
     if (!this.isBehind) {
       this.#propose(nowMs)
-      this.#vote((id) => pool.pending.get(id) ?? received.get(id), nowMs)
-    } else if (
-      'from' in input &&
-      this.checkpoint !== checkpoint &&
-      this.#isValidator(input.from.id)
-    ) {
+      this.#vote(find, nowMs)
+    } else if (hasAdvanced && 'from' in input && this.#isValidator(input.from.id)) {
+      // This validator has supplied one batch, so it probably has the next one too.
       this.#request(input.from, 'behind')
     }
 
-    const requests = this.#requests
-    if (requests.takeTurn(nowMs, this.#context.hasBacklog)) {
+    if (this.#requests.takeTurn(nowMs, this.#context.hasBacklog)) {
       this.#sync()
     }
 
-    const hasWork = this.#questions.size + pool.pending.size > 0 || this.isBehind
+    this.#planWake(nowMs)
+    return this.#effects.splice(0)
+  }
+
+  #planWake(nowMs: number): void {
+    const { pool } = this
+    const requests = this.#requests
+
+    const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
     if (hasWork) {
       requests.plan(nowMs + requests.waitMs)
       this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
@@ -190,8 +201,6 @@ export class DagMachine implements Machine<Input, Effect> {
       requests.atMs = NEVER
       this.wakeAtMs = undefined
     }
-
-    return this.#effects.splice(0)
   }
 
   #handle(input: Input, nowMs: number): void {
@@ -199,10 +208,8 @@ export class DagMachine implements Machine<Input, Effect> {
       case 'restore':
         if (input.stored.kind === 'checkpoint') {
           this.#advance(input.stored.checkpoint)
-        }
-
-        if (input.stored.kind === 'vertices') {
-          this.#keep(input.stored.vertices)
+        } else if (input.stored.kind === 'vertices') {
+          this.#addCandidate(input.stored.vertices)
         }
 
         return
@@ -223,26 +230,8 @@ export class DagMachine implements Machine<Input, Effect> {
         return this.#skipTo(input.checkpoint, input.from, nowMs)
 
       case 'asked':
-      case 'decided': {
-        const { id, proposer, value } = input.proposal
-        const summary = wire.decodeValue(wire.SUMMARY, value)
-        if (summary === undefined || summary.number <= this.checkpoint.number) {
-          return
-        }
-
-        const claim = { ...summary, proposer, digest: wire.digestOf(value as Uint8Array) }
-
-        // Vertices are sent only to validators, so nobody else need wait for them.
-        this.#requests.plan(nowMs + (this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0))
-
-        if (input.kind === 'asked') {
-          this.#questions.set(id, claim)
-        } else {
-          this.#decided.set(claim.number, claim)
-        }
-
-        return
-      }
+      case 'decided':
+        return this.#receiveClaim(input.kind, input.proposal, nowMs)
 
       case 'membersChanged':
         return this.#beginTurns()
@@ -250,6 +239,24 @@ export class DagMachine implements Machine<Input, Effect> {
       case 'proposalFailed':
         this.#hasProposed = false
         this.#turnsBeginAtMs = nowMs + TURN_MS
+    }
+  }
+
+  #receiveClaim(kind: 'asked' | 'decided', { id, proposer, value }: Proposal, nowMs: number): void {
+    const summary = wire.decodeValue(wire.SUMMARY, value)
+    if (summary === undefined || summary.number <= this.checkpoint.number) {
+      return
+    }
+
+    // Vertices are sent only to validators, so nobody else need wait for them.
+    const waitMs = this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0
+    this.#requests.plan(nowMs + waitMs)
+
+    const claim = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
+    if (kind === 'asked') {
+      this.#unapproved.set(id, claim)
+    } else {
+      this.#decided.set(claim.number, claim)
     }
   }
 
@@ -277,8 +284,8 @@ export class DagMachine implements Machine<Input, Effect> {
    * Computes the outcome of vertices that are in their final order, and keeps it until the next
    * decision.
    */
-  #keep(vertices: readonly wire.Vertex[]) {
-    const outcome = outcomeOf(this.checkpoint, vertices, this.#context.apply)
+  #addCandidate(vertices: readonly wire.Vertex[]): Outcome {
+    const outcome = computeOutcome(this.checkpoint, vertices, this.#context.apply)
     this.#candidates.set(outcome.batch.digest, outcome)
     return outcome
   }
@@ -287,11 +294,17 @@ export class DagMachine implements Machine<Input, Effect> {
    * Returns what really follows from the claim's tips, or undefined if some of their ancestors are
    * missing.
    */
-  #compute({ digest, tips }: Claim, find: Find) {
-    const vertices = this.#candidates.has(digest) ? undefined : this.pool.ancestry(tips, find)
-    return vertices === undefined ? this.#candidates.get(digest) : this.#keep(vertices)
+  #compute({ digest, tips }: Claim, find: FindVertex): Outcome | undefined {
+    const known = this.#candidates.get(digest)
+    if (known !== undefined) {
+      return known
+    }
+
+    const vertices = this.pool.ancestry(tips, find)
+    return vertices && this.#addCandidate(vertices)
   }
 
+  /** Proposes the ready vertices once it is our turn. */
   #propose(nowMs: number): void {
     if (this.pool.ready.size === 0 || this.#hasProposed) {
       return
@@ -314,63 +327,63 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     const isSlow = this.#hasApproved || this.#context.hasBacklog()
-    const waitMs = this.#waitOf(self) * (isSlow ? TURN_STRETCH : 1)
+    const waitMs = this.#turnWaitMs(self) * (isSlow ? TURN_STRETCH : 1)
     if (nowMs < this.#turnsBeginAtMs + waitMs) {
       return
     }
 
+    const { batch } = this.#addCandidate(this.pool.nextBatch())
     this.#hasProposed = true
-    this.#effects.push({
-      kind: 'propose',
-      summary: this.#keep(this.pool.nextBatch()).batch.summary,
-    })
+    this.#effects.push({ kind: 'propose', summary: batch.summary })
   }
 
   /** Returns how long a validator must wait for its turn. One that is not here comes last. */
-  #waitOf(member: string): number {
-    const present = [
-      ...new Set([this.#context.self, ...this.#validatorPeers().map(({ id }) => id)]),
-    ].sort()
-    const at = present.indexOf(member)
+  #turnWaitMs(member: string): number {
+    const others = this.#validatorPeers().map(({ id }) => id)
+    const present = [...new Set([this.#context.self, ...others])].sort()
+    const index = present.indexOf(member)
 
-    return TURN_MS * (at < 0 ? present.length : (at + this.checkpoint.number) % present.length)
+    // The order of the turns rotates with each checkpoint.
+    const turn = index < 0 ? present.length : (index + this.checkpoint.number) % present.length
+    return turn * TURN_MS
   }
 
-  #vote(find: Find, nowMs: number): void {
+  /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
+  #vote(find: FindVertex, nowMs: number): void {
     this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
-    for (const [id, claim] of this.#questions) {
+
+    for (const [id, claim] of this.#unapproved) {
       const isCurrent = claim.number === this.checkpoint.number + 1
-      if (
-        !isCurrent ||
-        (this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest))
-      ) {
-        this.#questions.delete(id)
+      const isSurplus = this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest)
+      if (!isCurrent || isSurplus) {
+        this.#unapproved.delete(id)
         continue
       }
 
       const batch = this.#compute(claim, find)?.batch
-      if (batch !== undefined) {
-        this.#proposers.add(claim.proposer)
+      if (batch === undefined) {
+        continue
       }
 
-      if (batch?.digest !== claim.digest) {
+      this.#proposers.add(claim.proposer)
+      if (batch.digest !== claim.digest) {
         continue
       }
 
       // If we approved proposals out of turn, a quick hostile proposer could win every decision,
       // and omit a vertex until it expires.
-      if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) {
+      if (nowMs < this.#votingBeganAtMs + this.#turnWaitMs(claim.proposer)) {
         continue
       }
 
-      this.#questions.delete(id)
+      this.#unapproved.delete(id)
       this.#hasApproved = true
       this.#effects.push({ kind: 'approve', id, batch })
     }
   }
 
   /** Applies the next decision, and returns true if that was possible. */
-  #replay(find: Find): boolean {
+  #replayNext(find: FindVertex): boolean {
     const claim = this.#decided.get(this.checkpoint.number + 1)
     const outcome = claim && this.#compute(claim, find)
     if (outcome === undefined) {
@@ -384,7 +397,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
     this.history.push(outcome.batch)
 
-    const size = () => bytesOf(this.history.flatMap(({ vertices }) => vertices))
+    const size = () => totalBytes(this.history.flatMap(({ vertices }) => vertices))
     while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX) {
       this.history.shift()
     }
@@ -395,13 +408,14 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /**
-   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest
-   * member must be among the senders. That member may merely have restarted, so the others then get
-   * time to supply the batch, unless they have all sent a checkpoint too.
+   * Handles a later checkpoint that a validator has sent in place of the batch that we requested.
    */
   #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#decided.get(checkpoint.number)
-    if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint))) {
+    if (
+      !decided ||
+      decided.checkpoint !== wire.computeDigest(t.encode(wire.CHECKPOINT, checkpoint))
+    ) {
       return
     }
 
@@ -409,25 +423,8 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    const { validators, isOpening } = this.#context
-    if (!isOpening()) {
-      const isNew = !this.#skippers.has(from.id)
-      this.#skippers.add(from.id)
-
-      const others = this.#validatorPeers().filter(({ id }) => !this.#skippers.has(id))
-
-      if (this.#skippers.size <= hostileMax(validators().length)) {
-        if (isNew) {
-          this.#requestFromOne(others, 'behind')
-        }
-      } else if (others.length === 0) {
-        this.#skipAtMs = nowMs
-      } else if (this.#skipAtMs === NEVER) {
-        this.#skipAtMs = nowMs + SKIP_WAIT_MS
-        for (const peer of others) {
-          this.#request(peer, 'behind')
-        }
-      }
+    if (!this.#context.isOpening()) {
+      this.#planSkip(from, nowMs)
 
       if (nowMs < this.#skipAtMs) {
         return
@@ -437,6 +434,32 @@ export class DagMachine implements Machine<Input, Effect> {
     this.history.length = 0
     this.#advance(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
+  }
+
+  /**
+   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest
+   * member must be among the senders. That member may merely have restarted, so the others then get
+   * time to supply the batch, unless they have all sent a checkpoint too.
+   */
+  #planSkip(sender: Peer, nowMs: number): void {
+    const isNew = !this.#skippers.has(sender.id)
+    this.#skippers.add(sender.id)
+
+    const others = this.#validatorPeers().filter(({ id }) => !this.#skippers.has(id))
+    const mayAllBeHostile = this.#skippers.size <= hostileMax(this.#context.validators().length)
+
+    if (mayAllBeHostile) {
+      if (isNew) {
+        this.#requestFromOne(others, 'behind')
+      }
+    } else if (others.length === 0) {
+      this.#skipAtMs = nowMs
+    } else if (this.#skipAtMs === NEVER) {
+      this.#skipAtMs = nowMs + SKIP_WAIT_MS
+      for (const peer of others) {
+        this.#request(peer, 'behind')
+      }
+    }
   }
 
   #advance(checkpoint: wire.Checkpoint): void {
@@ -461,8 +484,10 @@ export class DagMachine implements Machine<Input, Effect> {
   #beginTurns(): void {
     this.pool.prune(this.checkpoint, this.#context.members())
     this.#proposers.clear()
-    this.#hasProposed = this.#hasApproved = false
-    this.#turnsBeginAtMs = this.#votingBeganAtMs = NEVER
+    this.#hasProposed = false
+    this.#hasApproved = false
+    this.#turnsBeginAtMs = NEVER
+    this.#votingBeganAtMs = NEVER
     this.#requests.reset()
   }
 
@@ -480,20 +505,19 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    const lacking = [...this.#questions.values()].filter(
+    const lacking = [...this.#unapproved.values()].filter(
       ({ digest }) => !this.#candidates.has(digest),
     )
-    const claimOf = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
-    const proposer = this.#requests.choose(peers.filter(claimOf), this.#context.random)
+    const findClaim = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
+    const proposer = this.#requests.choose(peers.filter(findClaim), this.#context.random)
     if (proposer !== undefined) {
-      this.#request(proposer, 'fetch', claimOf(proposer))
+      this.#request(proposer, 'fetch', findClaim(proposer))
     }
 
-    if (this.#requests.waitMs > 2 * TURN_MS) {
-      this.#requestFromOne(
-        peers.filter((peer) => peer !== proposer),
-        'gossip',
-      )
+    const isStuck = this.#requests.waitMs > 2 * TURN_MS
+    if (isStuck) {
+      const others = peers.filter((peer) => peer !== proposer)
+      this.#requestFromOne(others, 'gossip')
     }
   }
 
@@ -530,7 +554,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const bytes =
       answer?.kind === 'checkpoint'
         ? answer.checkpoint.data.length
-        : bytesOf(answer?.vertices ?? [])
+        : totalBytes(answer?.vertices ?? [])
     const costMs = (1_000 * bytes) / answerRateFor(peer.id, this.#context)
     this.#syncBuckets.set(peer.id, taken.paidUntilMs + costMs)
 
@@ -550,7 +574,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const { reason, number, digest, have } = request
     const { checkpoint } = this
     const batch =
-      this.#candidates.get(digest)?.batch ?? this.history.find((each) => each.digest === digest)
+      this.#candidates.get(digest)?.batch ?? this.history.find((past) => past.digest === digest)
     if (batch === undefined && reason === 'behind') {
       return checkpoint.number > number ? { kind: 'checkpoint', checkpoint } : undefined
     }

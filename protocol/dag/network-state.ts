@@ -35,7 +35,7 @@ export interface NetworkNode {
 type Report = { readonly author: string; readonly value: TopologyChange }
 
 const isTextList = (list: unknown) =>
-  Array.isArray(list) && list.every((each) => typeof each === 'string')
+  Array.isArray(list) && list.every((item) => typeof item === 'string')
 
 /**
  * Only a node itself may report that it has joined or has left gracefully. Any member may report
@@ -47,23 +47,22 @@ export function isValidChange({ author, value }: Report): boolean {
   }
 
   const isOwn = value.peer === author
-  if (value.type === 'node-joined') {
-    return isOwn && isTextList(value.capabilities)
-  }
+  switch (value.type) {
+    case 'node-joined':
+      return isOwn && isTextList(value.capabilities)
 
-  if (value.type === 'node-left') {
-    return value.isGraceful === isOwn
-  }
+    case 'node-left':
+      return value.isGraceful === isOwn
 
-  if (value.type === 'link-failed') {
-    return !isOwn
-  }
+    case 'link-established':
+      return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
 
-  if (value.type !== 'link-established') {
-    return false
-  }
+    case 'link-failed':
+      return !isOwn
 
-  return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
+    default:
+      return false
+  }
 }
 
 /**
@@ -72,34 +71,59 @@ export function isValidChange({ author, value }: Report): boolean {
  */
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
-  const [links, missedBy] = [nodes.get(author)?.links, nodes.get(peer)?.missedBy]
+  const links = nodes.get(author)?.links
+  const missedBy = nodes.get(peer)?.missedBy
 
   if (value.type === 'node-joined') {
     nodes.set(peer, { capabilities: value.capabilities, links: links ?? {}, missedBy: new Set() })
-  } else if (!links || !missedBy) {
-    return false
-  } else if (value.type === 'node-left') {
-    delete links[peer]
-
-    if (!value.isGraceful && 3 * missedBy.add(author).size <= nodes.size) {
-      return false
-    }
-
-    for (const node of nodes.values()) {
-      delete node.links[peer]
-    }
-
-    nodes.delete(peer)
-  } else if (peer in links === (value.type === 'link-established')) {
-    return false
-  } else if (value.type === 'link-established') {
-    links[peer] = value.roundTripMs
-    missedBy.delete(author)
-  } else {
-    delete links[peer]
+    return true
   }
 
-  return true
+  // All other changes need both nodes to have joined.
+  if (!links || !missedBy) {
+    return false
+  }
+
+  switch (value.type) {
+    case 'link-established':
+      if (peer in links) {
+        return false
+      }
+
+      links[peer] = value.roundTripMs
+      missedBy.delete(author)
+      return true
+
+    case 'link-failed':
+      if (!(peer in links)) {
+        return false
+      }
+
+      delete links[peer]
+      return true
+
+    case 'node-left': {
+      delete links[peer]
+      if (!value.isGraceful) {
+        missedBy.add(author)
+      }
+
+      const isConfirmed = value.isGraceful || 3 * missedBy.size > nodes.size
+      if (isConfirmed) {
+        removeNode(peer, nodes)
+      }
+
+      return isConfirmed
+    }
+  }
+}
+
+function removeNode(peer: string, nodes: Map<string, NetworkNode>): void {
+  for (const node of nodes.values()) {
+    delete node.links[peer]
+  }
+
+  nodes.delete(peer)
 }
 
 /**
@@ -113,18 +137,20 @@ export function changesFor(
   observe: (peer: string) => number | 'unreachable' | 'absent' | undefined,
 ): TopologyChange[] {
   const links = nodes.get(self)?.links ?? {}
-  return [...nodes].flatMap(([peer, { missedBy }]): TopologyChange[] => {
-    const seen = peer === self ? undefined : observe(peer)
-    if (seen === 'absent') {
-      return missedBy.has(self) ? [] : [{ type: 'node-left', peer, isGraceful: false }]
-    }
+  const changes: TopologyChange[] = []
 
-    if (peer in links) {
-      return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
-    }
+  for (const [peer, { missedBy }] of nodes) {
+    const observed = peer === self ? undefined : observe(peer)
+    const isLinked = peer in links
 
-    return typeof seen === 'number'
-      ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }]
-      : []
-  })
+    if (observed === 'absent' && !missedBy.has(self)) {
+      changes.push({ type: 'node-left', peer, isGraceful: false })
+    } else if (observed === 'unreachable' && isLinked) {
+      changes.push({ type: 'link-failed', peer })
+    } else if (typeof observed === 'number' && !isLinked) {
+      changes.push({ type: 'link-established', peer, roundTripMs: Math.round(observed) })
+    }
+  }
+
+  return changes
 }

@@ -5,11 +5,14 @@
 // take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
 // because the pool is bounded, and each vertex costs a signature check anyway.
 
-import { bytesOf, isExpired, tipsOf } from './batch.ts'
+import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import { BATCH_BYTES_MAX, PARENTS_MAX, pendingBytesMax, type Roles, TIPS_MAX } from './limits.ts'
 
-export type Find = (id: string) => Vertex | undefined
+/** While a batch is too large, the number of vertices per author shrinks by this factor. */
+const SHARE_SHRINK = 0.8
+
+export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
   readonly pending = new Map<string, Vertex>()
@@ -18,6 +21,7 @@ export class Pool {
    * before their children.
    */
   readonly ready = new Map<string, number>()
+  /** The final vertices that have not expired, and the number of our newest checkpoint. */
   #recent = new Set<string>()
   #number = 0
 
@@ -28,23 +32,25 @@ export class Pool {
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
   hasRoomFor(vertex: Vertex, roles: Roles): boolean {
     const held = [...this.pending.values()].filter(({ author }) => author === vertex.author)
-    return bytesOf([...held, vertex]) <= pendingBytesMax(vertex.author, roles)
+    return totalBytes([...held, vertex]) <= pendingBytesMax(vertex.author, roles)
   }
 
   /** Returns the vertices that have become ready. */
   promote(): Vertex[] {
     const promoted: Vertex[] = []
-    for (let count = -1; count < promoted.length; ) {
-      count = promoted.length
-      for (const [id, vertex] of this.pending) {
-        if (this.ready.has(id) || !this.#isComplete(vertex)) {
-          continue
-        }
+    let countBefore: number
 
-        this.ready.set(id, this.#number)
-        promoted.push(vertex)
+    // A vertex that becomes ready can complete others, so we repeat until a pass finds none.
+    do {
+      countBefore = promoted.length
+
+      for (const [id, vertex] of this.pending) {
+        if (!this.ready.has(id) && this.#isComplete(vertex)) {
+          this.ready.set(id, this.#number)
+          promoted.push(vertex)
+        }
       }
-    }
+    } while (promoted.length > countBefore)
 
     return promoted
   }
@@ -65,12 +71,10 @@ export class Pool {
 
     for (const id of this.ready.keys()) {
       const vertex = this.pending.get(id)
-      if (vertex !== undefined && this.#isComplete(vertex)) {
-        continue
+      if (vertex === undefined || !this.#isComplete(vertex)) {
+        this.ready.delete(id)
+        this.pending.delete(id)
       }
-
-      this.ready.delete(id)
-      this.pending.delete(id)
     }
   }
 
@@ -80,7 +84,7 @@ export class Pool {
    */
   parentsAfter(previous = ''): string[] {
     const own = this.ready.has(previous) ? [previous] : []
-    const tips = this.ready.size > 0 ? tipsOf(this.#readyVertices()) : [...this.#recent].slice(-1)
+    const tips = this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recent].slice(-1)
     return [...new Set([...own, ...tips.reverse()])].slice(0, PARENTS_MAX)
   }
 
@@ -91,23 +95,26 @@ export class Pool {
    */
   nextBatch(): Vertex[] {
     const ready = this.#readyVertices()
-    const authors = [...Map.groupBy(ready, ({ author }) => author).values()]
+    const byAuthor = [...Map.groupBy(ready, ({ author }) => author).values()]
+
+    return this.#fitBatch(byAuthor) ?? this.#fitBatch([ready]) ?? []
+  }
+
+  /** Returns the largest batch we find that takes the same number of vertices from each queue. */
+  #fitBatch(queues: readonly Vertex[][]): Vertex[] | undefined {
     const find = (id: string) => this.pending.get(id)
 
-    for (const queues of [authors, [ready]]) {
-      for (let share = ready.length; share > 0; share = Math.floor(0.8 * share)) {
-        const tips = tipsOf(queues.flatMap((queue) => queue.slice(0, share)))
-        const vertices = tips.length <= TIPS_MAX && this.ancestry(tips, find)
+    for (let share = this.ready.size; share > 0; share = Math.floor(SHARE_SHRINK * share)) {
+      const tips = findTips(queues.flatMap((queue) => queue.slice(0, share)))
+      const vertices = tips.length <= TIPS_MAX ? this.ancestry(tips, find) : undefined
 
-        // One of those tips may be an ancestor of another, and the order is defined by the real
-        // ones.
-        if (vertices) {
-          return this.ancestry(tipsOf(vertices), find) as Vertex[]
-        }
+      // One of those tips may be an ancestor of another, and the order is defined by the real ones.
+      if (vertices !== undefined) {
+        return this.ancestry(findTips(vertices), find)
       }
     }
 
-    return []
+    return undefined
   }
 
   /**
@@ -115,16 +122,20 @@ export class Pool {
    * parents before children. Returns undefined if `find` lacks one of them, or if they are too
    * large for a decision.
    */
-  ancestry(tips: readonly string[], find: Find): Vertex[] | undefined {
-    const [entered, done] = [new Map<string, Vertex>(), new Set<Vertex>()]
+  ancestry(tips: readonly string[], find: FindVertex): Vertex[] | undefined {
+    const entered = new Map<string, Vertex>()
+    const ordered = new Set<Vertex>()
     const stack = tips.toReversed()
+
+    // Each id is pushed back below its parents, so it comes up again once they are in the order.
     for (let id = stack.pop(); id !== undefined; id = stack.pop()) {
       const known = entered.get(id)
       if (known !== undefined) {
-        done.add(known)
+        ordered.add(known)
+        continue
       }
 
-      if (known !== undefined || this.isSettled(id)) {
+      if (this.isSettled(id)) {
         continue
       }
 
@@ -137,7 +148,8 @@ export class Pool {
       stack.push(id, ...vertex.parents)
     }
 
-    return done.size > 0 && bytesOf([...done]) <= BATCH_BYTES_MAX ? [...done] : undefined
+    const vertices = [...ordered]
+    return vertices.length > 0 && totalBytes(vertices) <= BATCH_BYTES_MAX ? vertices : undefined
   }
 
   #readyVertices(): Vertex[] {

@@ -19,7 +19,9 @@ const BACKLOG_WAIT_MAX_MS = 8_000
 export type Peer = { readonly id: string; readonly connectionId: string }
 
 export class RequestSchedule {
+  /** When the next request is due. */
   atMs = NEVER
+  /** How long to wait before the request after that. */
   waitMs = WAIT_MIN_MS
   #backlogSinceMs = NEVER
   /** How often we have asked each endpoint since the last checkpoint, by connection id. */
@@ -43,28 +45,29 @@ export class RequestSchedule {
       return false
     }
 
-    this.atMs = this.#backlogSinceMs = NEVER
+    this.atMs = NEVER
+    this.#backlogSinceMs = NEVER
     this.waitMs = Math.min(Math.max(2 * this.waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
     return true
   }
 
   /** Picks one of the peers that we have asked least often, so that each gets its turn. */
   choose(peers: readonly Peer[], random: Random): Peer | undefined {
-    const countOf = ({ connectionId }: Peer) => this.#counts.get(connectionId) ?? 0
-    const least = Math.min(...peers.map(countOf))
-    const chosen = pickOne(
-      peers.filter((peer) => countOf(peer) === least),
-      random,
-    )
+    const timesAsked = ({ connectionId }: Peer) => this.#counts.get(connectionId) ?? 0
+    const fewest = Math.min(...peers.map(timesAsked))
+    const leastAsked = peers.filter((peer) => timesAsked(peer) === fewest)
+
+    const chosen = pickOne(leastAsked, random)
     if (chosen !== undefined) {
-      this.#counts.set(chosen.connectionId, least + 1)
+      this.#counts.set(chosen.connectionId, fewest + 1)
     }
 
     return chosen
   }
 
   reset(): void {
-    this.atMs = this.#backlogSinceMs = NEVER
+    this.atMs = NEVER
+    this.#backlogSinceMs = NEVER
     this.waitMs = WAIT_MIN_MS
     this.#counts.clear()
   }

@@ -55,7 +55,7 @@ export interface HopList {
   readonly stored: readonly string[]
 }
 
-export function hopsIn<Each extends Hop>(hops: readonly Each[], layer: Layer): Each[] {
+export function hopsIn<SomeHop extends Hop>(hops: readonly SomeHop[], layer: Layer): SomeHop[] {
   return hops.filter((hop) => hop.layer === layer)
 }
 
@@ -66,8 +66,10 @@ export function hopsIn<Each extends Hop>(hops: readonly Each[], layer: Layer): E
 export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
   const hasSlot = (layer: Layer) => {
     const listed = hopsIn(hops, layer)
-    const ofAsn = listed.filter((hop) => asn !== 0 && hop.asn === asn).length
-    return listed.length < LAYER_HOPS_MAX && (ofAsn === 0 || 3 * (ofAsn + 1) <= listed.length + 1)
+    const sameAsn = listed.filter((hop) => asn !== 0 && hop.asn === asn).length
+    const isWithinShare = sameAsn === 0 || 3 * (sameAsn + 1) <= listed.length + 1
+
+    return listed.length < LAYER_HOPS_MAX && isWithinShare
   }
 
   const open = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
@@ -86,11 +88,9 @@ export interface Census {
 
 export const HOPS_MIN = LAYERS.length * LAYER_HOPS_MIN
 
-export function censusOf(listed: readonly Hop[]): Census {
-  const hops = LAYERS.reduce(
-    (sum, layer) => sum + Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length),
-    0,
-  )
+export function takeCensus(listed: readonly Hop[]): Census {
+  const countedIn = (layer: Layer) => Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length)
+  const hops = LAYERS.reduce((sum, layer) => sum + countedIn(layer), 0)
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
 
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }

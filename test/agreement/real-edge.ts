@@ -10,7 +10,7 @@ import type { Command } from './voter-thread.ts'
 const DECISIONS = 3
 const CLIENTS_PER_THREAD = 40
 
-async function ask<Answer>(thread: Worker, command: Command): Promise<Answer> {
+async function request<Answer>(thread: Worker, command: Command): Promise<Answer> {
   thread.postMessage(command)
   return (await once(thread, 'message'))[0]
 }
@@ -27,12 +27,12 @@ export async function onRealEdge(size: number, { print }: LongRunOptions): Promi
       })
       const count = Math.min(CLIENTS_PER_THREAD, size - members.length)
       threads.push(thread)
-      members.push(...(await ask<string[]>(thread, { kind: 'connect', count })))
+      members.push(...(await request<string[]>(thread, { kind: 'connect', count })))
     }
 
     let id = ''
     for (const [at, thread] of threads.entries()) {
-      id = await ask(thread, { kind: 'open', members })
+      id = await request(thread, { kind: 'open', members })
       print(`${Math.min(size, (at + 1) * CLIENTS_PER_THREAD)} members have opened it`)
     }
 
@@ -43,7 +43,7 @@ export async function onRealEdge(size: number, { print }: LongRunOptions): Promi
       const startedMs = performance.now()
       const proofs = await Promise.all(
         threads.map((thread, at) =>
-          ask<Uint8Array>(thread, { kind: 'decide', key: `${number}`, proposes: at === 0 }),
+          request<Uint8Array>(thread, { kind: 'decide', key: `${number}`, proposes: at === 0 }),
         ),
       )
 

@@ -20,7 +20,7 @@ const LIMITS = { timeoutMs: 300_000 }
 const clients: Waypost[] = []
 const agreements: Agreement[] = []
 
-async function obey(command: Command): Promise<unknown> {
+async function runCommand(command: Command): Promise<unknown> {
   if (command.kind === 'connect') {
     while (clients.length < command.count) {
       clients.push(await connect(workerData, { relayOnly: true }))
@@ -40,18 +40,18 @@ async function obey(command: Command): Promise<unknown> {
   }
 
   const { key, proposes } = command
-  const heard = agreements.map(
+  const decided = agreements.map(
     (agreement) =>
       new Promise((resolve) =>
         agreement.on('decision', (each) => each.key === key && resolve(key)),
       ),
   )
 
-  await Promise.all([...heard, proposes && agreements[0]?.propose(key, true, LIMITS)])
+  await Promise.all([...decided, proposes && agreements[0]?.propose(key, true, LIMITS)])
   return agreements[0]?.get(key)?.proof
 }
 
 const port = parentPort as MessagePort
 for await (const [command] of on(port, 'message')) {
-  port.postMessage(await obey(command))
+  port.postMessage(await runCommand(command))
 }

@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { readFrames } from '../../client/compute/peers.ts'
+import { readFrames } from '../../client/compute/stream-frames.ts'
 import { decodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { chunksOf, type Decoders, unlessEmpty } from '../support/decoder.ts'
@@ -13,7 +13,7 @@ export const decoders: Decoders = {
     int8Values: (bytes) => decodeValues(bytes, 8, 'int8'),
     topValues: (bytes) => decodeValues(bytes, 300, 'top'),
   },
-  'client/compute/peers.ts': {
+  'client/compute/stream-frames.ts': {
     readFrames: async (bytes) => {
       const stream = new ReadableStream<Uint8Array>({
         start(controller) {

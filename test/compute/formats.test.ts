@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { readFrames, writeFrame } from '../../client/compute/peers.ts'
+import { readFrames, writeFrame } from '../../client/compute/stream-frames.ts'
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { segmentBounds } from '../../protocol/compute/averaging/plan.ts'
 import { interleave, robustMean } from '../../protocol/compute/averaging/vectors.ts'

@@ -59,7 +59,7 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
   )
 }
 
-const PATIENTLY = { timeout: 100_000, polling: 50 }
+const LONG_TIMEOUT = { timeout: 100_000, polling: 50 }
 
 /** Resolves when each page has seen all the others. */
 export async function allMet(pages: readonly Page[]): Promise<void> {
@@ -67,7 +67,7 @@ export async function allMet(pages: readonly Page[]): Promise<void> {
     await page.waitForFunction(
       (count) => computing.compute.peers.length === count,
       pages.length - 1,
-      PATIENTLY,
+      LONG_TIMEOUT,
     )
   }
 }
@@ -77,7 +77,7 @@ export async function allDirect(pages: readonly Page[]): Promise<void> {
     computing.room.peers.filter(({ via }) => via === 'direct').length >= count
 
   for (const page of pages) {
-    await page.waitForFunction(isDirect, pages.length - 1, PATIENTLY)
+    await page.waitForFunction(isDirect, pages.length - 1, LONG_TIMEOUT)
   }
 }
 
@@ -127,7 +127,7 @@ export async function trainTogether(
 
   await allMet(pages.slice(0, -1))
   const hasDone = (round: number) =>
-    first.waitForFunction((round) => computing.rounds.length >= round, round, PATIENTLY)
+    first.waitForFunction((round) => computing.rounds.length >= round, round, LONG_TIMEOUT)
 
   // Rounds finish faster than a page can connect, so all pages pause after round 5 until the late
   // page has joined.
@@ -205,7 +205,7 @@ export async function mapTogether(
 
   await allMet(pages)
   const hasDone = (part: number) =>
-    owner.waitForFunction((part) => (computing.progress.at(-1) ?? 0) >= part, part, PATIENTLY)
+    owner.waitForFunction((part) => (computing.progress.at(-1) ?? 0) >= part, part, LONG_TIMEOUT)
   const beganMs = performance.now()
   squares(owner, tasks, 50).catch(() => {})
   await hasDone(0.2)

@@ -1,7 +1,7 @@
 // Tests the DAG with real clients, real signatures and an edge in workerd.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { agreementAccessOf } from '../../client/agreement/access.ts'
+import { getAgreementAccess } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { verifyVertex } from '../../client/dag/index.ts'
@@ -10,7 +10,7 @@ import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
+import { CONTENT, deriveScope, MESSAGE } from '../../protocol/dag/crypto/wire.ts'
 import { codeOf, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { agree, type Four, openAll, orderOf } from './seats.ts'
@@ -64,7 +64,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   const { clients, agreements } = await agree(4, edge.url)
   const dags = await openAll(agreements.slice(0, 3))
   const host = getFeatureHost(clients[3], 'dag')
-  const scope = scopeOf(agreements[3].id, 'seats')
+  const scope = deriveScope(agreements[3].id, 'seats')
   const sign = (seat: string, agreement = scope) => {
     const value = encode(CONTENT, { parents: [], value: encodeCbor([seat], 'value') })
     return signVertex(host.suite.hash, host.self.key, {
@@ -78,12 +78,12 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
 
   const vertices = [
     await sign('the cockpit'),
-    await sign('1A', scopeOf(agreements[3].id, 'other')),
+    await sign('1A', deriveScope(agreements[3].id, 'other')),
     await sign('4A').then((vertex) => ({ bytes: vertex.bytes.with(40, 1) })),
     await sign('2A'),
   ]
 
-  const access = agreementAccessOf(agreements[3], 'test')
+  const access = getAgreementAccess(agreements[3], 'test')
   let isDecided = false
 
   for (const key of ['waypost/dag/seats', 'waypost/dag/unopened']) {

@@ -5,7 +5,12 @@ import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { decode } from '../../protocol/core/base/codec.ts'
 import { fromHex } from '../../protocol/core/base/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import { bytesOf, dataOf, FIRST_CHECKPOINT, outcomeOf } from '../../protocol/dag/batch.ts'
+import {
+  computeOutcome,
+  decodeData,
+  FIRST_CHECKPOINT,
+  totalBytes,
+} from '../../protocol/dag/batch.ts'
 import { ORDER, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
 import {
@@ -23,10 +28,10 @@ function four(seed: number | string = 1) {
   const world = new World(seed, 3, 1)
   const [ada, bob, cat] = world.devices as [Device, Device, Device]
   const evil = world.hostile[0] as Peer
-  const give = (to: Peer, ...vertices: Vertex[]) =>
+  const deliver = (to: Peer, ...vertices: Vertex[]) =>
     world.send(evil, to, { kind: 'vertices', vertices })
 
-  return { world, ada, bob, cat, evil, give }
+  return { world, ada, bob, cat, evil, deliver }
 }
 
 /**
@@ -76,10 +81,10 @@ it('finalises 1,000 vertices with one decision, and then falls idle', () => {
 })
 
 it('gives a seat to the same vertex everywhere when a member shows each peer a different one', () => {
-  const { world, evil, give } = four()
+  const { world, evil, deliver } = four()
   const twins = world.devices.map((device) => {
     const twin = world.vertex(evil.id, 'seat 1')
-    give(device, twin)
+    deliver(device, twin)
     return twin
   })
 
@@ -105,7 +110,7 @@ it('orders the vertices of two devices of one member, although only one of them 
 it.each(['withheld', 'invalid', 'from a stranger', 'from the future'])(
   'never votes for tips with an ancestor that is %s',
   (fault) => {
-    const { world, ada, evil, give } = four()
+    const { world, ada, evil, deliver } = four()
     const author = fault === 'from a stranger' ? 'stranger' : evil.id
     const root = world.vertex(author, fault, [], fault === 'from the future' ? 99 : 0)
     const tip = world.vertex(evil.id, 'note', [root.id])
@@ -113,7 +118,7 @@ it.each(['withheld', 'invalid', 'from a stranger', 'from the future'])(
     world.run(100)
 
     for (const device of world.devices) {
-      give(device, ...(fault === 'withheld' ? [tip] : [root, tip]))
+      deliver(device, ...(fault === 'withheld' ? [tip] : [root, tip]))
     }
 
     world.run(20_000)
@@ -125,7 +130,7 @@ it.each(['withheld', 'invalid', 'from a stranger', 'from the future'])(
 )
 
 it('never votes for a false outcome, an empty batch, or a vertex that is already final', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   const [old] = decideMany(world, ada, 1) as [Vertex]
   world.run(1_000)
   world.approved.length = 0
@@ -139,7 +144,7 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
   }
 
   for (const device of world.devices) {
-    give(device, vertex, old)
+    deliver(device, vertex, old)
   }
 
   world.run(15_000)
@@ -152,11 +157,11 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
 })
 
 it('computes only one of the false proposals of a member for each decision', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   const vertex = world.vertex(evil.id, 'note')
   let calls = 0
   ada.apply = () => ++calls > 0
-  give(ada, vertex)
+  deliver(ada, vertex)
 
   for (let lie = 0; lie < 50; lie++) {
     world.propose(
@@ -170,12 +175,12 @@ it('computes only one of the false proposals of a member for each decision', () 
 })
 
 it('proposes again when a new member cannot vote for the open proposals', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   world.hostile.length = 0
   const [absent] = world.devices.splice(2) as [Device]
 
   for (const device of world.devices) {
-    give(device, world.vertex(evil.id, 'note'))
+    deliver(device, world.vertex(evil.id, 'note'))
   }
 
   const vertex = world.append(ada)
@@ -195,7 +200,7 @@ it('proposes again when a new member cannot vote for the open proposals', () => 
 it.each(['unrelated vertices', 'a chain'])(
   'bounds a flood of %s, and makes progress although each member holds a different one',
   (shape) => {
-    const { world, evil, give } = four()
+    const { world, evil, deliver } = four()
     for (const device of world.devices) {
       const flood: Vertex[] = []
       for (let at = 0; at < 2_000; at++) {
@@ -208,13 +213,13 @@ it.each(['unrelated vertices', 'a chain'])(
         )
       }
 
-      give(device, ...flood)
+      deliver(device, ...flood)
     }
 
     world.run(100)
 
     for (const { machine, drops } of world.devices) {
-      expect(bytesOf([...machine.pool.pending.values()])).toBeLessThanOrEqual(
+      expect(totalBytes([...machine.pool.pending.values()])).toBeLessThanOrEqual(
         pendingBytesMax(evil.id, world.roles),
       )
       expect(drops).toContain('over-window')
@@ -227,16 +232,19 @@ it.each(['unrelated vertices', 'a chain'])(
 )
 
 it('bounds vertices whose parents never arrive, and requests that are repeated', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   const missing = world.vertex(evil.id, 'withheld')
-  give(ada, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])))
+  deliver(
+    ada,
+    ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])),
+  )
 
   for (let count = 0; count < 100; count++) {
     world.send(evil, ada, { kind: 'sync', reason: 'gossip', number: 0, digest: '', have: [] })
   }
 
   world.run(200)
-  expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
+  expect(totalBytes([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
     pendingBytesMax(evil.id, world.roles),
   )
   expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(
@@ -307,7 +315,7 @@ it('finalises the vertex of a non-validator although every copy of it was lost',
 })
 
 it('keeps a non-validator from accepting a batch or checkpoint that was not decided', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   const victim = world.addNonValidator()
   const [vertex, forged] = [world.append(ada, 'seat 1'), world.vertex(evil.id, 'seat 1')]
 
@@ -318,13 +326,13 @@ it('keeps a non-validator from accepting a batch or checkpoint that was not deci
   world.loss = 1
   world.run(100)
 
-  const { checkpoint } = outcomeOf(FIRST_CHECKPOINT, [forged], apply)
+  const { checkpoint } = computeOutcome(FIRST_CHECKPOINT, [forged], apply)
   for (const from of [evil, ...world.devices]) {
     world.dispatch(victim, { kind: 'checkpoint', from, checkpoint })
   }
 
   world.loss = 0
-  give(victim, forged)
+  deliver(victim, forged)
   world.run(30_000)
   expect([victim.final[0], victim.skips, victim.data.get('seat 1')]).toEqual([
     vertex.id,
@@ -345,7 +353,7 @@ it('goes on while fifty non-validators flood each validator with different verti
       world.dispatch(validator, { kind: 'vertices', from: { id, connectionId: id }, vertices })
     }
 
-    expect(bytesOf([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
+    expect(totalBytes([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
   }
 
   const vertex = world.append(author)
@@ -354,15 +362,15 @@ it('goes on while fifty non-validators flood each validator with different verti
 })
 
 it('does not skip when a restarted member sides with a hostile one, while another still has the batch', () => {
-  const { world, ada, bob, cat, evil, give } = four()
+  const { world, ada, bob, cat, evil, deliver } = four()
   const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
 
   for (const device of [bob, cat]) {
-    give(device, withheld)
+    deliver(device, withheld)
   }
 
   world.run(100)
-  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
+  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], apply)
   world.propose(evil.id, batch.summary)
 
   while (bob.final.length === 0) {
@@ -383,15 +391,15 @@ it('does not skip when a restarted member sides with a hostile one, while anothe
 })
 
 it('does not skip to the checkpoint of a hostile member while honest ones have the batch', () => {
-  const { world, ada, bob, cat, evil, give } = four()
+  const { world, ada, bob, cat, evil, deliver } = four()
   const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
 
   for (const device of [bob, cat]) {
-    give(device, withheld)
+    deliver(device, withheld)
   }
 
   world.run(100)
-  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
+  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, [own, withheld], apply)
   world.propose(evil.id, batch.summary)
 
   for (let step = 0; step < 200; step++) {
@@ -423,7 +431,7 @@ it('limits the bytes that a member can make another one upload', () => {
   const vertex = { ...world.vertex(ada.id, 'note'), bytes: new Uint8Array(4 * MIB) }
   world.dispatch(ada, { kind: 'append', vertex })
   const answers = Array.from({ length: 120 }, (_, at) => answerOf(ada, evil, 500 * at))
-  expect(bytesOf(answers.flat()) / MIB).toBeLessThanOrEqual(16 + 60 + 4)
+  expect(totalBytes(answers.flat()) / MIB).toBeLessThanOrEqual(16 + 60 + 4)
 })
 
 it.each([
@@ -432,7 +440,7 @@ it.each([
 ])('declines only the vertices of the author who makes the data %s', (_, poison) => {
   const { world, ada, bob, evil } = four()
   const vertices = [ada, evil, bob].map(({ id }) => world.vertex(id, 'note'))
-  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, vertices, ({ author }, data) =>
+  const { batch, checkpoint } = computeOutcome(FIRST_CHECKPOINT, vertices, ({ author }, data) =>
     Boolean(data.set(author, author === evil.id ? poison : 1)),
   )
   expect(decode(ORDER, batch.order).map(({ isAccepted }) => isAccepted)).toEqual([
@@ -441,7 +449,7 @@ it.each([
     true,
   ])
 
-  expect([...dataOf(checkpoint).keys()]).toEqual([ada.id, bob.id])
+  expect([...decodeData(checkpoint).keys()]).toEqual([ada.id, bob.id])
 })
 
 it('computes the same checkpoint whether or not the engine preserves the payload of a NaN', () => {
@@ -449,7 +457,7 @@ it('computes the same checkpoint whether or not the engine preserves the payload
   const [hostile] = decodeCbor(fromHex('fb7ff8000000001234'))
   const [first, second] = [hostile, Number.NaN].map(
     (value) =>
-      outcomeOf(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value)))
+      computeOutcome(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value)))
         .checkpoint,
   )
 
@@ -479,7 +487,7 @@ it('removes a node from the network state only when over a third of the nodes mi
 })
 
 it('replays batches for a member that was briefly away, and sends a checkpoint once they are pruned', () => {
-  const { world, ada, bob, cat, evil, give } = four()
+  const { world, ada, bob, cat, evil, deliver } = four()
   cat.isOnline = false
   const early = decideMany(world, ada, 3)
   world.restart(cat)
@@ -501,7 +509,7 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
 
   // Nobody remembers the early vertices any more, and they still cannot become final again.
   for (const device of world.devices) {
-    give(device, ...early)
+    deliver(device, ...early)
   }
 
   const last = world.append(cat)
@@ -533,9 +541,9 @@ it('recovers a decided batch from storage after every member has crashed', () =>
 })
 
 it('drops the pending vertices of a removed member, so that a new member can vote', () => {
-  const { world, ada, evil, give } = four()
+  const { world, ada, evil, deliver } = four()
   for (const device of world.devices) {
-    give(device, world.vertex(evil.id, 'note'))
+    deliver(device, world.vertex(evil.id, 'note'))
   }
 
   world.run(100)

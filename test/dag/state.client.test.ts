@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { agreementAccessOf } from '../../client/agreement/access.ts'
+import { getAgreementAccess } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { Member } from '../../client/agreement/member.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
@@ -75,7 +75,7 @@ it('stores a batch once, however often a member proposes it', async () => {
   const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as Waypost, 'dag')
   const commit = vi.spyOn(storage, 'commit')
   const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 })
-  const access = agreementAccessOf(evil, 'test')
+  const access = getAgreementAccess(evil, 'test')
   const own = await openDag(evil, 'seats')
   const summary = Promise.withResolvers<unknown>()
   access.claim('waypost/dag/seats', signal, {

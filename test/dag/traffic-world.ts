@@ -10,7 +10,7 @@ import type * as agreement from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NEVER } from '../../protocol/core/base/units.ts'
-import { digestOf, encodeMessage, type Message } from '../../protocol/dag/crypto/wire.ts'
+import { computeDigest, encodeMessage, type Message } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
 import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
 import { Random } from '../sim/random.ts'
@@ -82,7 +82,7 @@ class Device {
   append(): void {
     const { pool, checkpoint } = this.#dag
     const vertex = {
-      id: `${checkpoint.number}.${digestOf(utf8(`${this.#world.appended++}`))}`,
+      id: `${checkpoint.number}.${computeDigest(utf8(`${this.#world.appended++}`))}`,
       author: this.id,
       seen: checkpoint.number,
       parents: pool.parentsAfter(),

@@ -6,8 +6,8 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { type Apply, type Batch, dataOf, outcomeOf } from '../../protocol/dag/batch.ts'
-import { digestOf, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
+import { type Apply, type Batch, computeOutcome, decodeData } from '../../protocol/dag/batch.ts'
+import { computeDigest, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
 import type { Peer } from '../../protocol/dag/requests.ts'
 import { Random } from '../sim/random.ts'
@@ -45,7 +45,7 @@ export class Device implements Peer {
   }
 
   get data() {
-    return dataOf(this.machine.checkpoint)
+    return decodeData(this.machine.checkpoint)
   }
 }
 
@@ -148,7 +148,7 @@ export class World {
   get order(): string[] {
     const batches = new Map(this.approved.map((batch) => [batch.digest, batch.vertices]))
     return this.decisions
-      .flatMap(({ value }) => batches.get(digestOf(value)) ?? [])
+      .flatMap(({ value }) => batches.get(computeDigest(value)) ?? [])
       .map(({ id }) => id)
   }
 
@@ -158,7 +158,7 @@ export class World {
     parents: readonly string[] = [],
     seen = this.decisions.length,
   ): Vertex {
-    const id = `${seen}.${digestOf(utf8(`${this.#count++}`))}`
+    const id = `${seen}.${computeDigest(utf8(`${this.#count++}`))}`
     return {
       id,
       author,
@@ -194,7 +194,8 @@ export class World {
 
   /** Returns the summary of a batch that follows the first device's checkpoint. */
   summaryOf(vertices: readonly Vertex[], rule = apply): Uint8Array {
-    return outcomeOf((this.devices[0] as Device).machine.checkpoint, vertices, rule).batch.summary
+    return computeOutcome((this.devices[0] as Device).machine.checkpoint, vertices, rule).batch
+      .summary
   }
 
   propose(proposer: string, summary: Uint8Array): void {

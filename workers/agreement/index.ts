@@ -6,8 +6,8 @@ import {
   agreementObjectName,
   CALLER_HEADER,
   type Caller,
+  findRoomSetting,
   type RoomLists,
-  settingOfRoom,
 } from '../../protocol/agreement/settings.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -35,6 +35,7 @@ const query = {
     s.text({ pattern: '^[A-Za-z0-9_-]{22}$' }),
   ),
 }
+const BLOCK_HASH_BYTES = 12
 const NOT_LISTED =
   'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'
 const NOT_FOR_PASSWORDS =
@@ -53,7 +54,7 @@ export const agreement: EdgeFeature = {
       path,
       query,
       handler: openLog,
-      objectOf: logOf,
+      objectOf: findLog,
     }),
     'DELETE /v1/agreements/:room': {
       summary: "Delete a room's agreement and lift its bans, so that the room can found a new one",
@@ -62,7 +63,7 @@ export const agreement: EdgeFeature = {
       query,
       responses: { 204: { description: 'The room has no agreement' } },
       async handler(c) {
-        await logOf(c)?.erase()
+        await findLog(c)?.erase()
         return c.body(null, 204)
       },
     },
@@ -70,11 +71,11 @@ export const agreement: EdgeFeature = {
 }
 
 /** Returns undefined unless the room may have an agreement. */
-function logOf(c: EdgeContext): LogStub | undefined {
+function findLog(c: EdgeContext): LogStub | undefined {
   const env = c.env as Bindings
   const room = c.req.param('room') ?? ''
   const tag = c.req.query('tag') ?? ''
-  const setting = settingOfRoom(env, room)
+  const setting = findRoomSetting(env, room)
   if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS')) {
     return undefined
   }
@@ -84,30 +85,29 @@ function logOf(c: EdgeContext): LogStub | undefined {
 
 async function openLog(c: EdgeContext): Promise<Response> {
   const request = c.req.raw
-  const log = logOf(c)
+  const log = findLog(c)
   if (log === undefined) {
-    return refuseUpgrade(
-      request,
-      'not-allowed',
-      0,
-      c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED,
-    )
+    const detail = c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED
+    return refuseUpgrade(request, 'not-allowed', 0, detail)
   }
 
   const caller: Caller = {
     peer: peerIdText(c.get('join').peer),
     connectionId: toBase64url(c.get('join').session),
-    block: await blockOf(c),
+    block: await hashAddressBlock(c),
     pass: c.get('newPass') ?? '',
   }
 
   return log.fetch(await socketRequest(c, { [CALLER_HEADER]: JSON.stringify(caller) }))
 }
 
-/** An address block is a /24 in IPv4, or a /48 in IPv6. */
-async function blockOf(c: EdgeContext): Promise<string> {
+/** Returns a keyed hash of the caller's address block, which is a /24 in IPv4 or a /48 in IPv6. */
+async function hashAddressBlock(c: EdgeContext): Promise<string> {
   const groups = addressOf(c.req.raw)?.split(/[.:]/).slice(0, 3)
-  return groups === undefined
-    ? ''
-    : toBase64url((await keyedHash(c.env, `agreement block ${groups}`)).subarray(0, 12))
+  if (groups === undefined) {
+    return ''
+  }
+
+  const hash = await keyedHash(c.env, `agreement block ${groups}`)
+  return toBase64url(hash.subarray(0, BLOCK_HASH_BYTES))
 }

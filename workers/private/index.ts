@@ -17,10 +17,10 @@ import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.t
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import {
-  censusOf,
   type HopApplication,
   type HopDirectoryService,
   LAYERS,
+  takeCensus,
 } from '../../protocol/private/directory.ts'
 import {
   MAILBOX_SALT_BYTES,
@@ -67,7 +67,7 @@ const stored = s.described(
   s.list(s.base64url),
 )
 
-function directoryOf(c: EdgeContext) {
+function getDirectory(c: EdgeContext) {
   return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
 }
 
@@ -96,7 +96,7 @@ const directoryRoutes: Routes = {
         }),
       ),
     },
-    handler: async (c) => c.json(await directoryOf(c).list(Number(c.req.query('since') ?? 0))),
+    handler: async (c) => c.json(await getDirectory(c).list(Number(c.req.query('since') ?? 0))),
   },
   'POST /v1/private/hops': {
     summary: 'Register the caller as a hop, or renew its entry',
@@ -128,8 +128,8 @@ const directoryRoutes: Routes = {
       200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
     },
     async handler(c) {
-      const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
-      return c.json({ hops: hops.length, users: censusOf(hops).users })
+      const { hops } = await getDirectory(c).list(Number.MAX_SAFE_INTEGER)
+      return c.json({ hops: hops.length, users: takeCensus(hops).users })
     },
   },
 }
@@ -138,27 +138,29 @@ async function renewHop(c: EdgeContext): Promise<Response> {
   const application = c.get('body') as HopApplication
 
   // In local development, the platform reports the same made-up location for every caller.
-  const located =
-    addressOf(c.req.raw) === undefined
-      ? {}
-      : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
-  const { asn, country } = located.cf ?? {}
+  const isLocal = addressOf(c.req.raw) === undefined
+  const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
+  const location = isLocal ? undefined : cf
+  const { asn, country } = location ?? {}
+
   const peer = {
     id: peerIdText(c.get('pass').subject),
     asn: typeof asn === 'number' ? asn : 0,
     country: typeof country === 'string' ? country : '',
   }
 
-  const renew = () => directoryOf(c).renew(peer, application)
-  return c.json({
-    layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined),
-  })
+  const renew = () => getDirectory(c).renew(peer, application)
+  const layer = await paidWrite(c, HOP_ENTRY_COST, renew, (assigned) => assigned !== undefined)
+
+  return c.json({ layer })
 }
 
 interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
+/** How much shorter than the full time to live a stored envelope's lifetime may appear. */
+const EXPIRY_TOLERANCE_MS = 60_000
 const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 const SyncRequest = s.object({
@@ -213,9 +215,8 @@ const privateMailRoutes: Routes = {
 }
 
 function mailboxAt(c: EdgeContext, id: string): MailboxStub {
-  return (c.env as Bindings).MAILBOXES.getByName(
-    mailboxObjectName(c.get('network'), parsePeerId(id)),
-  )
+  const name = mailboxObjectName(c.get('network'), parsePeerId(id))
+  return (c.env as Bindings).MAILBOXES.getByName(name)
 }
 
 async function putForUser(c: EdgeContext): Promise<Response> {
@@ -239,14 +240,16 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 
   // The sender's access proof does not cover the time to live, so we check that the hop has not
   // shortened the envelope's lifetime.
-  const isStored = stored !== undefined && stored.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
+  const expiryMinMs = Date.now() + MAIL_TTL_MS - EXPIRY_TOLERANCE_MS
+  const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
+
   if (isStored) {
     const { hash } = await passCheck(c.env)
     await pay(c, HOP_ENTRY_COST)
-    await directoryOf(c).stored(
-      peerIdText(c.get('pass').subject),
-      await storedId(hash, mailbox, stored.id),
-    )
+
+    const hop = peerIdText(c.get('pass').subject)
+    const id = await storedId(hash, mailbox, stored.id)
+    await getDirectory(c).stored(hop, id)
   }
 
   return c.json({ isStored })
@@ -255,8 +258,10 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 async function syncMailbox(c: EdgeContext): Promise<Response> {
   const request = c.get('body') as s.TypeOf<typeof SyncRequest>
   const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
-  const [salt, accessKey] = [decoded(request.salt), decoded(request.accessKey)]
+  const salt = decoded(request.salt)
+  const accessKey = decoded(request.accessKey)
   const handled = request.handled.map(decoded)
+
   const { hash } = await passCheck(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
 
@@ -268,19 +273,11 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
     await mailbox.deleteEnvelopes(handled)
   }
 
-  const page = await mailbox.page(
-    request.cursor === undefined ? undefined : decoded(request.cursor),
-    MAILBOX_PAGE_ENVELOPES_MAX,
-    await payerOf(c),
-  )
-
+  const cursor = request.cursor === undefined ? undefined : decoded(request.cursor)
+  const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await payerOf(c))
   if (page === undefined) {
-    return refuse(
-      c,
-      400,
-      'malformed',
-      'invalid cursor; pass the cursor of the previous response, or none',
-    )
+    const problem = 'invalid cursor; pass the cursor of the previous response, or none'
+    return refuse(c, 400, 'malformed', problem)
   }
 
   const envelopes = page.envelopes.map(({ id, envelope }) => ({

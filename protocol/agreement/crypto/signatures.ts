@@ -25,6 +25,7 @@ export type Crypto = Pick<Suite, 'hash' | 'signatures'>
 
 const VERTEX_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
+const PASSWORD_TAG_BYTES = 16
 
 /**
  * A founding vertex carries this hash in place of an agreement id, so that it cannot be replayed in
@@ -39,37 +40,40 @@ export async function roomHash(hash: Hash, objectName: string): Promise<string> 
  * the edge, which cannot recover the password key from it.
  */
 export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<string> {
-  return toBase64url(
-    (await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))).subarray(0, 16),
-  )
+  const mac = await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))
+  return toBase64url(mac.subarray(0, PASSWORD_TAG_BYTES))
 }
 
 export async function signVertex(hash: Hash, key: SigningKey, draft: Draft): Promise<Vertex> {
   const body = encodeDraft(draft)
-  return decodeVertex(hash, concat([body, key.publicKey, await key.sign(VERTEX_CONTEXT, body)]))
+  const signature = await key.sign(VERTEX_CONTEXT, body)
+
+  return decodeVertex(hash, concat([body, key.publicKey, signature]))
 }
 
+/** Resolves to true if the vertex names this agreement, and its proposer's signature is valid. */
 export async function isSignedFor(
   crypto: Crypto,
   agreement: string,
   vertex: Vertex,
 ): Promise<boolean> {
-  const [body, signed] = [
-    vertex.bytes.subarray(0, -SIGNED_BYTES),
-    vertex.bytes.subarray(-SIGNED_BYTES),
-  ]
+  const body = vertex.bytes.subarray(0, -SIGNED_BYTES)
+  const signed = vertex.bytes.subarray(-SIGNED_BYTES)
 
   return vertex.agreement === agreement && verify(crypto, signed, VERTEX_CONTEXT, body)
 }
 
+/** `signed` is a public key followed by a signature. */
 function verify(
   { signatures }: Crypto,
   signed: Uint8Array,
   context: Uint8Array,
   message: Uint8Array,
 ) {
-  const at = SIZES.signaturePublicKey
-  return signatures.verify(signed.subarray(0, at), context, message, signed.subarray(at))
+  const publicKey = signed.subarray(0, SIZES.signaturePublicKey)
+  const signature = signed.subarray(SIZES.signaturePublicKey)
+
+  return signatures.verify(publicKey, context, message, signature)
 }
 
 /**
@@ -90,10 +94,8 @@ export async function signBallot(
   epoch: Epoch,
   ballot: Ballot,
 ): Promise<Uint8Array> {
-  return concat([
-    key.publicKey,
-    await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot)),
-  ])
+  const signature = await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))
+  return concat([key.publicKey, signature])
 }
 
 async function areSigned(
@@ -185,8 +187,8 @@ export async function checkMessage(
   // only for the current decision.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
-  const isOfOtherNumber = hasVotes && parsed.number !== ledger.number
-  if (isOfOtherNumber && !ledger.takesCheckpoint) {
+  const isForOtherNumber = hasVotes && parsed.number !== ledger.number
+  if (isForOtherNumber && !ledger.takesCheckpoint) {
     return 'other-number'
   }
 
@@ -195,7 +197,7 @@ export async function checkMessage(
     return message
   }
 
-  return isOfOtherNumber ? 'other-number' : 'forged'
+  return isForOtherNumber ? 'other-number' : 'forged'
 }
 
 /**
@@ -212,30 +214,32 @@ export async function checkProof(
     return undefined
   }
 
-  let before = await identifyVertex(crypto.hash, parsed.anchor)
-  if (before.id !== id) {
+  let previous = await identifyVertex(crypto.hash, parsed.anchor)
+  if (previous.id !== id) {
     return undefined
   }
 
-  const agreement = before.key === 'founding' ? id : before.agreement
+  const agreement = previous.key === 'founding' ? id : previous.agreement
   let last: Certificate | undefined
 
+  // Each certificate must be signed by the members that the previous vertex lists.
   for (const certificate of parsed.certificates) {
-    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined)) {
+    const isFoundingAnchor = previous.key === 'founding' && last === undefined
+    if (previous.key !== 'members' && !isFoundingAnchor) {
       return undefined
     }
 
     const next = await identifyCertificate(crypto.hash, certificate)
-    const isNext =
+    const isLaterDecision =
       next.phase === 'commit' &&
       next.vertex.agreement === agreement &&
       next.number > (last?.number ?? 0)
-    if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) {
+    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previous), next))) {
       return undefined
     }
 
     last = next
-    before = next.vertex
+    previous = next.vertex
   }
 
   return last

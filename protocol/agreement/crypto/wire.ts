@@ -24,13 +24,20 @@ import {
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
+/** The size of the public key and the signature with which vertices and votes end. */
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /** A status can approve all open proposals and housekeeping proposals of every validator. */
 const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
-export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
 const PEER_LIST = t.list(peerIdCodec)
+
+export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
+
 const isList = (key: string) => key === 'members' || key === 'founding'
+
+/** Returns the members in a list. A founding list begins with the edge, which is not one. */
+const listedMembers = (key: string, peers: readonly string[]) =>
+  peers.slice(key === 'founding' ? 1 : 0)
 
 /** Returns the peers without duplicates, sorted by the bytes of their ids. */
 export function sortPeers(peers: Iterable<string>): string[] {
@@ -38,14 +45,16 @@ export function sortPeers(peers: Iterable<string>): string[] {
 }
 
 function isBefore(a: string, b: string): boolean {
-  const [first, second] = [parsePeerId(a), parsePeerId(b)]
-  const at = first.findIndex((byte, index) => byte !== second[index])
-  return (first[at] ?? 0) < (second[at] ?? 0)
+  const first = parsePeerId(a)
+  const second = parsePeerId(b)
+  const difference = first.findIndex((byte, index) => byte !== second[index])
+
+  return (first[difference] ?? 0) < (second[difference] ?? 0)
 }
 
 /** Returns true if the ids are in ascending order, which also means that none is repeated. */
 export const isSorted = (peers: readonly string[]) =>
-  peers.slice(1).every((peer, at) => isBefore(peers[at] as string, peer))
+  peers.slice(1).every((peer, index) => isBefore(peers[index] as string, peer))
 
 export function encodeValue(key: string, value: unknown): Uint8Array {
   if (!isList(key)) {
@@ -55,21 +64,23 @@ export function encodeValue(key: string, value: unknown): Uint8Array {
   return t.encode(PEER_LIST, value as PeerId[])
 }
 
+/** Validates a value. One that the rules do not depend on stays encoded. */
 function decodeValue(key: string, bytes: Uint8Array): unknown {
-  if (!isList(key)) {
-    const values = decodeCbor(bytes)
-    if (values.length !== 1 || (isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX)) {
-      t.badValue()
-    }
+  if (isList(key)) {
+    const peers = t.decode(PEER_LIST, bytes)
+    const members = listedMembers(key, peers)
+    const isValid = members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
 
-    return isRuleKey(key) ? values[0] : bytes
+    return isValid ? peers : t.badValue()
   }
 
-  const peers = t.decode(PEER_LIST, bytes)
-  const members = peers.slice(key === 'founding' ? 1 : 0)
-  return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
-    ? peers
-    : t.badValue()
+  const values = decodeCbor(bytes)
+  const isTooLarge = isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX
+  if (values.length !== 1 || isTooLarge) {
+    t.badValue()
+  }
+
+  return isRuleKey(key) ? values[0] : bytes
 }
 
 /** Returns the decoded value of a vertex, as a copy that the application may modify. */
@@ -81,6 +92,7 @@ export function copyOfValue({ key, value }: Vertex): unknown {
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
+/** A vertex before it is signed. */
 export type Draft = Pick<
   Vertex,
   'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'
@@ -121,11 +133,11 @@ export const MESSAGE = t.union({
   answer: { vertex: ID, isApproved: t.flag },
 })
 
-/**
- * Recognizes a `sync` message by its type byte alone. That byte is the index of `sync` in
- * `MESSAGE`.
- */
-export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
+/** The type byte of a `sync` message, which is the index of `sync` in `MESSAGE`. */
+const SYNC_TYPE = 4
+
+/** Recognizes a `sync` message without decoding it. */
+export const isSync = (bytes: Uint8Array): boolean => bytes[0] === SYNC_TYPE
 
 /** Returns the part of a vertex that its proposer signs. */
 export function encodeDraft(draft: Draft): Uint8Array {
@@ -166,8 +178,8 @@ function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
   const value = decodeValue(draft.key, draft.value)
 
   if (isList(draft.key)) {
-    checkValidators(draft.validators, (value as string[]).slice(draft.key === 'founding' ? 1 : 0))
-  } else if (draft.validators.length + draft.devices.length > 0) {
+    checkValidators(draft.validators, listedMembers(draft.key, value as string[]))
+  } else if (draft.validators.length > 0 || draft.devices.length > 0) {
     t.badValue()
   }
 
@@ -216,17 +228,16 @@ export async function identifyCertificate(
   const votes = await Promise.all(
     parsed.votes.map(({ signature }) => identifySigner(hash, signature)),
   )
-  return {
-    ...parsed,
-    kind: 'certificate',
-    vertex: await identifyVertex(hash, parsed.vertex),
-    votes,
-  }
+  const vertex = await identifyVertex(hash, parsed.vertex)
+
+  return { ...parsed, kind: 'certificate', vertex, votes }
 }
 
 export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>): Promise<Vertex> {
   const { signer } = await identifySigner(hash, parsed.bytes.subarray(-SIGNED_BYTES))
-  return { ...parsed, id: toBase64url(await hash.sha256(parsed.bytes)), proposer: signer }
+  const digest = await hash.sha256(parsed.bytes)
+
+  return { ...parsed, id: toBase64url(digest), proposer: signer }
 }
 
 async function identifySigner(hash: Hash, signature: Uint8Array): Promise<Signed> {

@@ -2,8 +2,9 @@
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { Approvals, type Ledger, Tally } from '../ledger.ts'
+import type { Ledger } from '../ledger.ts'
 import type { Ballot, Certificate, Message, Status, Vertex, Vote } from '../types.ts'
+import { Approvals, Tally } from '../vote-counts.ts'
 
 /**
  * The edge's newest offer. This record must survive a restart, because two different offers in one
@@ -66,20 +67,28 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   receive({ from, message }: LogInput): readonly LogEffect[] {
     this.#effects = []
+    this.#handle(from, message)
 
+    return this.#effects
+  }
+
+  #handle(from: string, message: Message): void {
     if (message.kind === 'proposal') {
-      this.#open(message.vertex)
-    } else if (!('number' in message) || message.number !== this.ledger.number) {
-      return this.#effects
-    } else if (message.kind === 'status' && this.ledger.epoch.isValidator(from)) {
+      return this.#open(message.vertex)
+    }
+
+    const isCurrent = 'number' in message && message.number === this.ledger.number
+    if (!isCurrent) {
+      return
+    }
+
+    if (message.kind === 'status' && this.ledger.epoch.isValidator(from)) {
       this.#receiveStatus(from, message)
     } else if (message.kind === 'vote') {
       this.#count(message)
     } else if (message.kind === 'certificate' && message.phase === 'commit') {
       this.#decide(message)
     }
-
-    return this.#effects
   }
 
   #open(vertex: Vertex): void {
@@ -134,7 +143,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    if (vote.phase === 'offer' ? vote.signer !== edge : vote.round > 0) {
+    // The edge counts only its own offer, and the votes of the round that it leads.
+    const isForEdgeRound = vote.phase === 'offer' ? vote.signer === edge : vote.round === 0
+    if (!isForEdgeRound) {
       return
     }
 
@@ -169,7 +180,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     this.#effects.push({ kind: 'broadcast', message: certificate })
-    this.#offered = this.#offer = this.#lock = undefined
+
+    this.#offered = undefined
+    this.#offer = undefined
+    this.#lock = undefined
     this.#approvals = new Approvals()
     this.#tally = new Tally()
   }

@@ -31,7 +31,7 @@ export class CatchUp {
     }
   }
 
-  /** Returns the peer to ask now, if any. It goes to the back of the line if it announces again. */
+  /** Returns the peer to ask now, if any. If it announces again, it joins the end of the queue. */
   takeNext(nowMs: number): string | undefined {
     if (nowMs < this.wakeAtMs) {
       return undefined

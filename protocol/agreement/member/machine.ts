@@ -20,11 +20,12 @@ import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
  * late.
  */
 const EDGE_GRACE_MS = 1_000
-/**
- * Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one
- * batch per second.
- */
+/** Number of decisions in each batch sent to a peer that has fallen behind. */
 const CATCH_UP_DECISIONS = 4
+/** A peer that has fallen behind gets at most one batch in this time. */
+const CATCH_UP_INTERVAL_MS = 1_000
+/** Each timeout without progress makes the next one this many times longer. */
+const TIMEOUT_GROWTH = 1.25
 /**
  * Number of members that we gossip with. Gossip reveals whether the edge has hidden a decision or
  * made conflicting offers.
@@ -57,10 +58,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
   readonly #ownAnswers = new WeakMap<Vertex, boolean>()
   /** The edge's newest offers for the current decision and for the previous one. */
-  #edgeOffers: (Certificate | undefined)[] = []
+  #currentOffer: Certificate | undefined
+  #previousOffer: Certificate | undefined
+  /** The last offer that we have gossiped. */
   #sharedOffer: Certificate | undefined
   #isEdgeAccused = false
   #isConnected = false
+  /** The first decision of the last batch that we uploaded to an edge that was behind. */
   #uploadedFrom = 0
   /**
    * The last decision number in the checkpoint. Only new peers accept checkpoint certificates, so
@@ -100,11 +104,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * Returns the members who approved one of our proposals, who refused it, and who have not
    * answered.
    */
-  tallyOf(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
+  countAnswers(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
     const answers = this.#answers.get(vertex)
-    const who = (answer?: boolean) =>
+    const answered = (answer: boolean | undefined) =>
       this.ledger.epoch.validators.filter((peer) => answers?.get(peer) === answer)
-    return { yes: who(true), no: who(false), missing: who(undefined) }
+
+    return { yes: answered(true), no: answered(false), missing: answered(undefined) }
   }
 
   emit(effect: MemberEffect): void {
@@ -134,52 +139,27 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       case 'message':
         return this.#receiveMessage(input.from, input.message, nowMs)
 
-      case 'propose': {
-        const objection = this.ledger.objection(input.vertex)
-        if (objection !== undefined) {
-          return this.emit({ kind: 'closed', vertex: input.vertex, objection })
-        }
-
-        this.#send(EDGE, { kind: 'proposal', vertex: input.vertex })
-
-        if (this.#isStalled) {
-          this.#shareProposal(input.vertex)
-        }
-
-        return this.#open(input.vertex, nowMs)
-      }
+      case 'propose':
+        return this.#propose(input.vertex, nowMs)
 
       case 'approved':
-      case 'refused': {
-        const vertex = this.ledger.open.get(input.vertex)
-        if (vertex === undefined) {
-          return
-        }
-
-        this.#ownAnswers.set(vertex, input.kind === 'approved')
-        this.#sendAnswer(vertex)
-        this.#expectProgress(nowMs)
-
-        if (input.kind === 'refused') {
-          return this.emit({ kind: 'saveRefusal', vertex })
-        }
-
-        this.approved.add(input.vertex)
-        this.#sendStatus(EDGE)
-        return this.#isStalled ? this.#sendStatus(VALIDATORS) : undefined
-      }
+      case 'refused':
+        return this.#answer(input.vertex, input.kind === 'approved', nowMs)
 
       case 'restore':
         this.#record = input.record
         this.#device = input.device
-        this.#begin(nowMs)
-
+        this.#beginDecision(nowMs)
         return this.#sync()
 
       case 'edge':
         this.#isConnected = input.isConnected
         this.#uploadedFrom = 0
-        return input.isConnected ? this.#sync() : undefined
+
+        if (input.isConnected) {
+          this.#sync()
+        }
+        return
 
       case 'wake':
         if (nowMs >= this.#gossipAtMs) {
@@ -189,6 +169,42 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         if (nowMs >= this.#timeoutAtMs) {
           this.#timeOut(nowMs)
         }
+    }
+  }
+
+  #propose(vertex: Vertex, nowMs: number): void {
+    const objection = this.ledger.objection(vertex)
+    if (objection !== undefined) {
+      return this.emit({ kind: 'closed', vertex, objection })
+    }
+
+    this.#send(EDGE, { kind: 'proposal', vertex })
+    if (this.#isStalled) {
+      this.#shareProposal(vertex)
+    }
+
+    this.#open(vertex, nowMs)
+  }
+
+  /** Handles the application's answer to a proposal. */
+  #answer(id: string, isApproved: boolean, nowMs: number): void {
+    const vertex = this.ledger.open.get(id)
+    if (vertex === undefined) {
+      return
+    }
+
+    this.#ownAnswers.set(vertex, isApproved)
+    this.#sendAnswer(vertex)
+    this.#expectProgress(nowMs)
+
+    if (!isApproved) {
+      return this.emit({ kind: 'saveRefusal', vertex })
+    }
+
+    this.approved.add(id)
+    this.#sendStatus(EDGE)
+    if (this.#isStalled) {
+      this.#sendStatus(VALIDATORS)
     }
   }
 
@@ -215,9 +231,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#compareOffer(from, message)
     }
 
+    // A checkpoint leaves out decisions that were replaced, so we skip ahead to each one it has.
     const isDecision = message.kind === 'certificate' && message.phase === 'commit'
     if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number) {
-      this.#checkpointEnd = ledger.number = message.number
+      ledger.number = message.number
+      this.#checkpointEnd = message.number
     }
 
     if (message.number !== ledger.number) {
@@ -237,6 +255,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
+  /** Records a validator's answer to our proposal, and withdraws the proposal if it cannot win. */
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
     const { open, epoch } = this.ledger
     const vertex = open.get(id)
@@ -244,13 +263,17 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
+    const answers = this.#answers.get(vertex) ?? new Map<string, boolean>()
+    answers.set(from, isApproved)
+    this.#answers.set(vertex, answers)
 
-    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum) {
+    if (isApproved) {
       return
     }
 
-    if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex))) {
+    const possibleVotes = epoch.validators.length - this.countAnswers(vertex).no.length
+    const isWithdrawing = this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex))
+    if (possibleVotes < epoch.quorum && !isWithdrawing) {
       this.emit({ kind: 'withdraw', vertex })
     }
   }
@@ -270,7 +293,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    const { round, wantedRound, lockedRound, isBusy } = voting
+    // We compare the state before and after the message, to see what progress it has brought.
+    const { round, wantedRound, lockedRound, isBusy: wasBusy } = voting
     voting.receive(from, message, nowMs)
 
     if (voting.wantedRound > wantedRound) {
@@ -280,10 +304,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     // A new lock is progress too. A slow device may have spent its whole timeout verifying it.
     if (voting.round > round || voting.lockedRound > lockedRound) {
-      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(Math.max(1, voting.round)))
+      const stretch = 1 + Math.log2(Math.max(1, voting.round))
+      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
     }
 
-    if (isBusy || !voting.isBusy) {
+    if (wasBusy || !voting.isBusy) {
       return
     }
 
@@ -313,6 +338,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return this.#sync()
     }
 
+    // The edge may have restarted, so we repeat what it does not store.
     for (const vertex of this.#ownProposals()) {
       this.#send(EDGE, { kind: 'proposal', vertex })
     }
@@ -332,7 +358,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     if (number > this.ledger.number) {
-      // Only validators get a place in the line, so that others cannot fill it with false claims.
+      // Only validators get a place in the queue, so that others cannot fill it with false claims.
       // A newer validator is asked once we have the decision that appointed it.
       if (this.ledger.epoch.isValidator(peer)) {
         this.#catchUp.noteAhead(peer, number)
@@ -348,12 +374,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const name = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
     const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
-    if (nowMs - caughtUpAtMs < 1_000) {
+    if (nowMs - caughtUpAtMs < CATCH_UP_INTERVAL_MS) {
       return
     }
 
     for (const [other, atMs] of this.#caughtUpAtMs) {
-      if (nowMs - atMs >= 1_000) {
+      if (nowMs - atMs >= CATCH_UP_INTERVAL_MS) {
         this.#caughtUpAtMs.delete(other)
       }
     }
@@ -362,15 +388,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#sendDecisions(peer, number)
   }
 
+  /** Remembers the edge's offer, and accuses the edge if it has signed a conflicting one. */
   #compareOffer(from: string, offer: Certificate): void {
-    const known = this.#edgeOffers.find(
-      (each) => each?.number === offer.number && each.round === offer.round,
+    const known = [this.#currentOffer, this.#previousOffer].find(
+      (earlier) => earlier?.number === offer.number && earlier.round === offer.round,
     )
 
     // The edge leads only round 0. An offer for another round must not overwrite the offer that we
     // hold as evidence against the edge.
     if (known === undefined && offer.round === 0 && offer.number === this.ledger.number) {
-      this.#edgeOffers[0] = offer
+      this.#currentOffer = offer
     }
 
     if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) {
@@ -382,9 +409,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     for (const peer of [from, ...this.#gossipPeers()]) {
       if (peer !== EDGE) {
-        for (const message of [known, offer]) {
-          this.#send(peer, message)
-        }
+        this.#send(peer, known)
+        this.#send(peer, offer)
       }
     }
   }
@@ -414,7 +440,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
-    const [offer] = this.#edgeOffers
+    const offer = this.#currentOffer
 
     // The edge may have offered the winning vertex to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
@@ -425,7 +451,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
     this.#catchUp.advanceTo(ledger.number)
-    this.#edgeOffers = [undefined, offer]
+    this.#previousOffer = offer
+    this.#currentOffer = undefined
+
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
 
@@ -434,7 +462,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.emit({ kind: 'closed', vertex, objection: ledger.objection(vertex) })
     }
 
-    this.#begin(nowMs)
+    this.#beginDecision(nowMs)
 
     if (from !== EDGE) {
       this.#sync()
@@ -450,17 +478,18 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * Starts voting on the current decision, unless this peer has already voted on a later one or
    * another device holds its vote.
    */
-  #begin(nowMs: number): void {
+  #beginDecision(nowMs: number): void {
     const { number, open } = this.ledger
     const wasVoting = this.#voting !== undefined
     const saved = this.#record
     this.#voting = undefined
 
-    if (
+    const mayVote =
       saved !== undefined &&
       saved.number <= number &&
       this.ledger.deviceOf(this.self) === this.#device
-    ) {
+
+    if (mayVote) {
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = new TwoPhase(this, record)
 
@@ -493,8 +522,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    this.#timeoutAtMs =
-      nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
+    const waitMs = LEADER_TIMEOUT_MS * TIMEOUT_GROWTH ** this.#timeouts
+    this.#timeoutAtMs = nowMs + Math.min(waitMs, LEADER_TIMEOUT_MAX_MS)
+    this.#timeouts++
     this.#voting?.timeOut()
 
     for (const vertex of this.ledger.open.values()) {
@@ -506,8 +536,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     // Proposals are large, and rarely lost, so we resend them at doubling intervals.
     const isResendDue = Number.isInteger(Math.log2(this.#timeouts))
-    for (const vertex of isResendDue ? this.#ownProposals() : []) {
-      this.#shareProposal(vertex)
+    if (isResendDue) {
+      for (const vertex of this.#ownProposals()) {
+        this.#shareProposal(vertex)
+      }
     }
 
     this.#sendStatus(VALIDATORS)
@@ -547,7 +579,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   /** Sends the edge's offer to a few members, in case they received a different one. */
   #shareOffer(): void {
-    const [offer] = this.#edgeOffers
+    const offer = this.#currentOffer
     if (offer === undefined || offer === this.#sharedOffer) {
       return
     }
@@ -559,6 +591,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
+  /** Returns true if we expect a decision, so that its absence should cause a timeout. */
   #hasWork(): boolean {
     const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
       this.#ownAnswers.has(vertex),
@@ -570,6 +603,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
+  /** Draws a few of the other validators at random. */
   #gossipPeers(): readonly string[] {
     const others = this.ledger.epoch.validators.filter((peer) => peer !== this.self)
     const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
@@ -580,14 +614,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#send(VALIDATORS, { kind: 'proposal', vertex })
   }
 
-  #sendDecisions(to: string, from: number): void {
-    if (from <= this.#checkpointEnd) {
+  #sendDecisions(to: string, first: number): void {
+    if (first <= this.#checkpointEnd) {
       return
     }
 
-    for (const message of this.decisions
-      .slice(from - this.ledger.number)
-      .slice(0, CATCH_UP_DECISIONS)) {
+    const missedCount = this.ledger.number - first
+    const missed = this.decisions.slice(-missedCount)
+
+    for (const message of missed.slice(0, CATCH_UP_DECISIONS)) {
       this.#send(to, message)
     }
   }
@@ -599,7 +634,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #sendStatus(to: string): void {
     const { number } = this.ledger
     if (this.#voting === undefined) {
-      return to === EDGE ? undefined : this.#requestDecisions(to)
+      if (to !== EDGE) {
+        this.#requestDecisions(to)
+      }
+      return
     }
 
     this.#send(to, {

@@ -10,7 +10,6 @@
 // different vertex.
 
 import { NEVER } from '../../core/base/units.ts'
-import { Approvals, Tally } from '../ledger.ts'
 import {
   type Certificate,
   EDGE,
@@ -22,6 +21,7 @@ import {
   type Vertex,
   type Vote,
 } from '../types.ts'
+import { Approvals, Tally } from '../vote-counts.ts'
 import type { Voter, VotingRecord } from './types.ts'
 
 /** How long a new leader waits for slow members to send their locks before it makes an offer. */
@@ -34,6 +34,7 @@ export class TwoPhase {
   round: number
   readonly #voter: Voter
   readonly #number: number
+  /** The id of the vertex that we have prepared in this round. */
   #prepared: string | undefined
   #lock: Certificate | undefined
   /** The newest round to whose leader we have sent our lock. */
@@ -50,7 +51,8 @@ export class TwoPhase {
   constructor(voter: Voter, { number, round, voted, lock }: VotingRecord) {
     this.#voter = voter
     this.#number = number
-    this.round = this.wantedRound = round
+    this.round = round
+    this.wantedRound = round
     this.#prepared = voted
     this.#lock = lock
   }
@@ -92,7 +94,9 @@ export class TwoPhase {
     }
 
     const { id } = this.#offer.vertex
-    if (this.#lock === undefined ? !this.#voter.approved.has(id) : this.#lock.vertex.id !== id) {
+    const mayPrepare =
+      this.#lock === undefined ? this.#voter.approved.has(id) : this.#lock.vertex.id === id
+    if (!mayPrepare) {
       return
     }
 
@@ -103,7 +107,7 @@ export class TwoPhase {
 
   timeOut(): void {
     if (this.isBusy) {
-      this.#want(this.round + 1)
+      this.#requestRound(this.round + 1)
     }
   }
 
@@ -167,24 +171,26 @@ export class TwoPhase {
       return
     }
 
+    // In this order, the round at index `n` or a later one has been requested by `n + 1` members.
     const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
-    const joined = rounds[validators.length - quorum] ?? 0
-    if (joined > this.wantedRound) {
-      this.#want(joined)
+    const wantedByOverAThird = rounds[validators.length - quorum] ?? 0
+    const wantedByQuorum = rounds[quorum - 1] ?? 0
+
+    if (wantedByOverAThird > this.wantedRound) {
+      this.#requestRound(wantedByOverAThird)
     }
 
-    this.#enter(rounds[quorum - 1] ?? 0, nowMs)
+    this.#enter(wantedByQuorum, nowMs)
   }
 
-  #want(round: number): void {
+  #requestRound(round: number): void {
     this.wantedRound = Math.max(this.wantedRound, round)
 
-    const to = this.#leaderOf(this.wantedRound)
-
-    // A lock is large, and a leader that has not answered is more likely slow than without it.
+    // Each leader gets our lock only once. A lock is large, and a leader that has not answered is
+    // more likely to be slow than to have missed it.
     if (this.#lock !== undefined && this.#lockSentForRound < this.wantedRound) {
       this.#lockSentForRound = this.wantedRound
-      this.#voter.emit({ kind: 'send', to, message: this.#lock })
+      this.#voter.emit({ kind: 'send', to: this.#leaderOf(this.wantedRound), message: this.#lock })
     }
   }
 
@@ -203,8 +209,8 @@ export class TwoPhase {
   }
 
   /**
-   * Picks a candidate at random, so that members who approve a proposal but never vote for it
-   * cannot block other proposals.
+   * Makes an offer if we lead this round. Without a lock, we pick a candidate at random, so that
+   * members who approve a proposal but never vote for it cannot block other proposals.
    */
   #lead(): void {
     if (this.#leading === undefined || this.#leading.vertex !== undefined) {
@@ -237,13 +243,10 @@ export class TwoPhase {
       return
     }
 
-    const message = tally?.add(vote, vertex, this.#voter.ledger.epoch)
-    if (message !== undefined) {
-      this.#voter.emit({
-        kind: 'send',
-        to: vote.phase === 'commit' ? EVERYONE : VALIDATORS,
-        message,
-      })
+    const certificate = tally?.add(vote, vertex, this.#voter.ledger.epoch)
+    if (certificate !== undefined) {
+      const to = vote.phase === 'commit' ? EVERYONE : VALIDATORS
+      this.#voter.emit({ kind: 'send', to, message: certificate })
     }
   }
 

@@ -52,6 +52,7 @@ export type MemberEffect =
   /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'accuse'; readonly offers: readonly [Certificate, Certificate] }
 
+/** What the voting protocol in two-phase.ts needs from the member machine. */
 export interface Voter {
   readonly self: string
   readonly ledger: Ledger

@@ -9,7 +9,14 @@
 import { VALUE_MAX } from '../limits.ts'
 import type { Compress, Vector } from './types.ts'
 
+/** The number of values that share one scale in `int8`. */
 const BLOCK = 1_024
+/** The size of a scale, which is a float32. */
+const SCALE_BYTES = 4
+/** The largest magnitude of a quantized value. */
+const LEVEL_MAX = 127
+/** In `top`, the size of one value with its distance, and the largest such distance. */
+const ENTRY_BYTES = 2
 const DISTANCE_MAX = 255
 
 /**
@@ -44,41 +51,47 @@ export function decodeValues(
   compress: Compress,
 ): Vector | undefined {
   if (compress === false) {
-    return bytes.length === 4 * length ? new Float32Array(new Uint8Array(bytes).buffer) : undefined
+    const isComplete = bytes.length === length * Float32Array.BYTES_PER_ELEMENT
+
+    // The bytes are copied, because a Float32Array must be aligned.
+    return isComplete ? new Float32Array(new Uint8Array(bytes).buffer) : undefined
   }
 
   return compress === 'int8' ? decodeInt8(bytes, length) : decodeTop(bytes, length)
 }
 
-const viewOf = ({ buffer, byteOffset, length }: Uint8Array) =>
+const toDataView = ({ buffer, byteOffset, length }: Uint8Array) =>
   new DataView(buffer, byteOffset, length)
-const int8Bytes = (length: number) => length + 4 * Math.ceil(length / BLOCK)
+
+const int8Bytes = (length: number) => length + SCALE_BYTES * Math.ceil(length / BLOCK)
+
 /** Checks that a scale is in range. NaN fails the check too. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
 
-function scaleOf(values: Vector): number {
+function chooseScale(values: Vector): number {
   let largest = 0
   for (let i = 0; i < values.length; i++) {
     largest = Math.max(largest, Math.abs(values[i]!))
   }
 
   // The lower bound keeps the scale a normal float32, so that no value rounds to more than 127.
-  return Math.fround(Math.max(largest / 127, 1e-37))
+  return Math.fround(Math.max(largest / LEVEL_MAX, 1e-37))
 }
 
 function encodeInt8(values: Vector): Uint8Array {
   const bytes = new Uint8Array(int8Bytes(values.length))
-  const view = viewOf(bytes)
+  const view = toDataView(bytes)
+  let offset = 0
 
-  for (let from = 0, at = 0; from < values.length; from += BLOCK) {
-    const block = values.subarray(from, from + BLOCK)
-    const scale = scaleOf(block)
-    view.setFloat32(at, scale, true)
-    at += 4
+  for (let start = 0; start < values.length; start += BLOCK) {
+    const block = values.subarray(start, start + BLOCK)
+    const scale = chooseScale(block)
+    view.setFloat32(offset, scale, true)
+    offset += SCALE_BYTES
 
     for (let i = 0; i < block.length; i++) {
       const level = Math.floor(block[i]! / scale + 0.5)
-      bytes[at++] = level
+      bytes[offset++] = level
       block[i]! -= level * scale
     }
   }
@@ -92,18 +105,20 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
   }
 
   const values = new Float32Array(length)
-  const view = viewOf(bytes)
+  const view = toDataView(bytes)
+  let offset = 0
 
-  for (let i = 0, at = 0; i < length; ) {
-    const scale = view.getFloat32(at, true)
+  for (let start = 0; start < length; start += BLOCK) {
+    const scale = view.getFloat32(offset, true)
     if (!isScale(scale)) {
       return undefined
     }
 
-    at += 4
+    offset += SCALE_BYTES
 
-    for (const end = Math.min(length, i + BLOCK); i < end; i++) {
-      values[i] = view.getInt8(at++) * scale
+    const end = Math.min(length, start + BLOCK)
+    for (let i = start; i < end; i++) {
+      values[i] = view.getInt8(offset++) * scale
     }
   }
 
@@ -111,54 +126,62 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
 }
 
 function encodeTop(values: Vector, count: number): Uint8Array {
-  const bytes = new Uint8Array(4 + 2 * (count + Math.ceil(values.length / DISTANCE_MAX)))
-  const scale = scaleOf(values)
+  const entriesMax = count + Math.ceil(values.length / DISTANCE_MAX)
+  const bytes = new Uint8Array(SCALE_BYTES + ENTRY_BYTES * entriesMax)
+  const scale = chooseScale(values)
   const threshold = Math.max(scale / 2, magnitudeAt(values, values.length - count))
-  viewOf(bytes).setFloat32(0, scale, true)
+  toDataView(bytes).setFloat32(0, scale, true)
 
-  let at = 4
-  for (let i = 0, last = 0, left = count; i < values.length && left > 0; i++) {
+  let offset = SCALE_BYTES
+  let previous = 0
+  let remaining = count
+
+  for (let i = 0; i < values.length && remaining > 0; i++) {
     if (Math.abs(values[i]!) < threshold) {
       continue
     }
 
     // If the distance to the next value does not fit into one byte, insert zero entries to bridge
     // the gap.
-    for (; i - last > DISTANCE_MAX; last += DISTANCE_MAX, at += 2) {
-      bytes[at] = DISTANCE_MAX
+    while (i - previous > DISTANCE_MAX) {
+      bytes[offset] = DISTANCE_MAX
+      offset += ENTRY_BYTES
+      previous += DISTANCE_MAX
     }
 
     const level = Math.round(values[i]! / scale)
-    bytes[at++] = i - last
-    bytes[at++] = level
+    bytes[offset++] = i - previous
+    bytes[offset++] = level
+
     values[i]! -= level * scale
-    last = i
-    left--
+    previous = i
+    remaining--
   }
 
-  return bytes.subarray(0, at)
+  return bytes.subarray(0, offset)
 }
 
 function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
-  if (bytes.length < 4 || bytes.length % 2 !== 0) {
+  if (bytes.length < SCALE_BYTES || bytes.length % ENTRY_BYTES !== 0) {
     return undefined
   }
 
-  const view = viewOf(bytes)
+  const view = toDataView(bytes)
   const scale = view.getFloat32(0, true)
   if (!isScale(scale)) {
     return undefined
   }
 
   const values = new Float32Array(length)
-  for (let at = 4, i = 0; at < bytes.length; at += 2) {
-    i += bytes[at]!
+  let index = 0
 
-    if (i >= length) {
+  for (let offset = SCALE_BYTES; offset < bytes.length; offset += ENTRY_BYTES) {
+    index += bytes[offset]!
+    if (index >= length) {
       return undefined
     }
 
-    values[i] = view.getInt8(at + 1) * scale
+    values[index] = view.getInt8(offset + 1) * scale
   }
 
   return values
@@ -174,10 +197,15 @@ function magnitudeAt(values: Vector, index: number): number {
     all[i] = Math.abs(values[i]!)
   }
 
-  for (let low = 0, high = all.length - 1; low < high; ) {
+  let low = 0
+  let high = all.length - 1
+
+  while (low < high) {
     const pivot = all[(low + high) >> 1]!
     let i = low
     let j = high
+
+    // Move smaller values to the left of the pivot, and larger ones to its right.
     while (i <= j) {
       while (all[i]! < pivot) {
         i++
@@ -196,6 +224,7 @@ function magnitudeAt(values: Vector, index: number): number {
       all[j--] = larger
     }
 
+    // Continue on the side that holds the index.
     if (j < index) {
       low = i
     }

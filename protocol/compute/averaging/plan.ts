@@ -3,7 +3,7 @@
 
 import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import type { Frame } from '../frames.ts'
-import { RING_PEERS_MAX } from '../limits.ts'
+import { RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
 import type { Context } from './types.ts'
 import { median } from './vectors.ts'
 
@@ -33,6 +33,8 @@ const RELAY_KBPS_ASSUMED = 2_500
  * underestimate its rate.
  */
 const KBPS_MIN = 500
+/** A grid needs three steps, whereas a single row needs two. */
+const GRID_SLOWDOWN = 3 / 2
 
 export type Candidate = Frame<'ready'> & { readonly peer: string }
 
@@ -55,14 +57,18 @@ export function planRound(members: readonly Candidate[]): Plan {
   const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
   const latencyMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips)) / 2
-  const uplinkMs = (2 * bits * (count - 1)) / count / Math.min(...uplinksOf(members))
+  const uplinkMs = (2 * bits * (count - 1)) / count / Math.min(...estimateUplinks(members))
+
   const names = new Set(members.map(({ peer }) => peer))
   const relays = members.flatMap(({ relayed }) => relayed.filter(({ peer }) => names.has(peer)))
   const relayKbps = Math.max(KBPS_MIN, median(relays.map(({ kbps }) => kbps || RELAY_KBPS_ASSUMED)))
   const relayMs = relays.length === 0 ? 0 : (2 * bits) / count / relayKbps
-  const butterflyMs =
-    (count > ROW_PEERS_MAX ? 1.5 : 1) * (2 * latencyMs + Math.max(uplinkMs, relayMs))
+
+  // A butterfly uses the links between all members. A ring takes more steps, but can avoid relays.
+  const rowMs = 2 * latencyMs + Math.max(uplinkMs, relayMs)
+  const butterflyMs = count > ROW_PEERS_MAX ? GRID_SLOWDOWN * rowMs : rowMs
   const ringMs = 2 * (count - 1) * latencyMs + uplinkMs
+
   const mayRing = isExact && count > 2 && count <= RING_PEERS_MAX && ringMs < butterflyMs
   const ring = mayRing ? directRing(members.slice(0, 1), members.slice(1)) : undefined
 
@@ -87,9 +93,11 @@ function directRing(
   }
 
   for (const [i, next] of others.entries()) {
-    const ring = isDirect(last, next)
-      ? directRing([...path, next], others.toSpliced(i, 1))
-      : undefined
+    if (!isDirect(last, next)) {
+      continue
+    }
+
+    const ring = directRing([...path, next], others.toSpliced(i, 1))
     if (ring !== undefined) {
       return ring
     }
@@ -99,20 +107,19 @@ function directRing(
 }
 
 function isDirect(a: Candidate, b: Candidate): boolean {
-  return (
-    !a.relayed.some(({ peer }) => peer === b.peer) && !b.relayed.some(({ peer }) => peer === a.peer)
-  )
+  const isRelayed = (from: Candidate, to: Candidate) =>
+    from.relayed.some(({ peer }) => peer === to.peer)
+
+  return !isRelayed(a, b) && !isRelayed(b, a)
 }
 
 /**
  * An unmeasured uplink is assumed to equal the median, and no uplink counts as less than a quarter
  * of the median.
  */
-function uplinksOf(members: readonly { readonly uplinkKbps: number }[]): number[] {
-  const usual = Math.max(
-    KBPS_MIN,
-    median(members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)),
-  )
+function estimateUplinks(members: readonly { readonly uplinkKbps: number }[]): number[] {
+  const rates = members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)
+  const usual = Math.max(KBPS_MIN, median(rates))
 
   return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
 }
@@ -128,19 +135,25 @@ export function stallsAtMs(
   order = 1,
 ): number {
   const stallMs = order * Math.max(STALL_MS_MIN, 4 * timeMs)
-  return Math.min(beganMs + STALLS_MAX * stallMs, Math.max(beganMs, progressAtMs()) + stallMs)
+  const lastProgressMs = Math.max(beganMs, progressAtMs())
+
+  return Math.min(beganMs + STALLS_MAX * stallMs, lastProgressMs + stallMs)
 }
 
 /** Returns twice the expected time for a new peer to download the previous average. */
 export function loadMs(length: number): number {
-  return (2 * 32 * length) / UPLINK_KBPS_ASSUMED
+  const bits = 32 * length
+  return (2 * bits) / UPLINK_KBPS_ASSUMED
 }
 
 /**
  * Arranges a group in rows. The first `columns` members of each row own a segment, and a row may
  * have one extra member that owns none.
  */
-export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; columns: number } {
+export function arrangeGrid<Member>(members: readonly Member[]): {
+  rows: Member[][]
+  columns: number
+} {
   const count = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
   const rows = Array.from({ length: count }, (_, row) =>
     members.filter((_, i) => i % count === row),
@@ -154,7 +167,7 @@ export function rotated<Member>(members: readonly Member[], by: number): Member[
 }
 
 /**
- * Orders the members so that `gridOf` puts peers with short round trips into the same row, because
+ * Orders the members so that `arrangeGrid` puts peers with short round trips into the same row, because
  * two of a grid's three steps stay within a row. Returns undefined if the group forms no grid, or
  * no pair was measured. A pair counts as near only if neither peer reports otherwise.
  */
@@ -162,21 +175,25 @@ export function inLatencyRows(
   members: readonly Candidate[],
   round: number,
 ): Candidate[] | undefined {
-  if (
-    members.length <= ROW_PEERS_MAX ||
-    members.filter(({ roundTrips }) => roundTrips.length > 0).length < 2
-  ) {
+  const reporting = members.filter(({ roundTrips }) => roundTrips.length > 0)
+  if (members.length <= ROW_PEERS_MAX || reporting.length < 2) {
     return undefined
   }
 
-  const reports = new Map(
-    members.map((each) => [each, new Map(each.roundTrips.map(({ peer, ms }) => [peer, ms]))]),
-  )
-  const reported = (from: Candidate, to: Candidate) => reports.get(from)!.get(to.peer) ?? 0xffff
-  const between = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
-  const near = clusterByRoundTrip(members, between, Number.POSITIVE_INFINITY).flat()
-  const rows = gridOf(members).rows.map(({ length }) => rotated(near.splice(0, length), round))
+  const reports = new Map<Candidate, Map<string, number>>()
+  for (const member of members) {
+    reports.set(member, new Map(member.roundTrips.map(({ peer, ms }) => [peer, ms])))
+  }
 
+  const reported = (from: Candidate, to: Candidate) =>
+    reports.get(from)!.get(to.peer) ?? ROUND_TRIP_MS_MAX
+  const between = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
+  const clustered = clusterByRoundTrip(members, between, Number.POSITIVE_INFINITY).flat()
+
+  // Cut the clustered list into rows, and interleave them in the order in which a grid is filled.
+  const rows = arrangeGrid(members).rows.map(({ length }) =>
+    rotated(clustered.splice(0, length), round),
+  )
   return members.map((_, i) => rows[i % rows.length]![Math.floor(i / rows.length)]!)
 }
 
@@ -189,7 +206,9 @@ export function segmentBounds(
   length: number,
 ): number[] {
   const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0)
-  let weights = uplinksOf(owners)
+  let weights = estimateUplinks(owners)
+
+  // Capping a weight lowers the average too. We cap slightly below the limit, so that this ends.
   while (Math.max(...weights) * owners.length > 2 * sum(weights)) {
     const limit = (1.9 * sum(weights)) / owners.length
     weights = weights.map((weight) => Math.min(weight, limit))

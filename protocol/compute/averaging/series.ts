@@ -5,11 +5,12 @@
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import { ATTEMPTS_MAX, GATHER_MS_MAX, RING_PEERS_MAX } from '../limits.ts'
-import { Butterfly, Ring } from './all-reduce.ts'
+import { ATTEMPTS_MAX, GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
+import { Butterfly } from './butterfly.ts'
 import { decodeValues, encodeValues } from './compression.ts'
 import { loadMs, stallsAtMs } from './plan.ts'
-import type { AveragingFrame, Compress, Context, Exchange, Vector } from './types.ts'
+import { Ring } from './ring.ts'
+import type { AveragingFrame, Compress, Context, Exchange, StepValues, Vector } from './types.ts'
 import { add, interleave } from './vectors.ts'
 
 /** A coordinator is replaced if it sends nothing for this long. */
@@ -19,6 +20,12 @@ const COORDINATOR_SILENCE_MS = 2_000
  * used again as soon as it responds.
  */
 export const SKIP_COORDINATOR_MS = 60_000
+/** The size that each early frame counts for in addition to its data, and the slack for that. */
+const EARLY_FRAME_OVERHEAD_BYTES = 256
+const EARLY_SLACK_BYTES = 4_096
+
+/** Stands for the base of a round that starts from zero. */
+const NO_BASE = new Float32Array()
 
 interface Call {
   /**
@@ -44,7 +51,9 @@ interface Waiting {
   readonly failed: string[]
   /** Values that arrived before the `group` frame. */
   readonly early: { readonly from: string; readonly frame: Frame<'values'> }[]
+  /** When the coordinator counts as silent, unless it sends another heartbeat. */
   silentAtMs: number
+  /** When we give up on the coordinator even if it keeps sending heartbeats. */
   untilMs: number
 }
 
@@ -101,7 +110,8 @@ export class Series {
       return Math.min(state.silentAtMs, state.untilMs)
     }
 
-    return Math.min(state.mean ? Infinity : state.exchange!.wakeAtMs, this.#loadsUntilMs(state))
+    const exchangeAtMs = state.mean ? Infinity : state.exchange!.wakeAtMs
+    return Math.min(exchangeAtMs, this.#loadsUntilMs(state))
   }
 
   begin(own: Vector): void {
@@ -146,43 +156,50 @@ export class Series {
       case 'group':
         return state.kind === 'waiting' && this.#join(call, state, from, frame)
 
-      case 'values': {
-        if (state.kind === 'round') {
-          return frame.id === state.group.id && !!state.exchange?.receive(from, frame)
+      case 'values':
+        if (state.kind === 'waiting') {
+          return this.#holdEarlyValues(state, { from, frame }, vector.length)
         }
+        return frame.id === state.group.id && state.exchange?.receive(from, frame) === true
 
-        const held = [
-          ...state.early.filter((each) => each.from === from).map((each) => each.frame),
-          frame,
-        ]
-        if (
-          held.reduce((sum, { data }) => sum + data.length + 256, 0) >
-          8 * vector.length + 4_096
-        ) {
-          return false
-        }
-
-        state.early.push({ from, frame })
-        return true
-      }
-
-      case 'base': {
-        if (state.kind !== 'round' || state.loading?.from !== from || state.loading.vector) {
-          return false
-        }
-
-        const loaded = decodeValues(frame.data, vector.length, false)
-        state.loading = loaded && { ...state.loading, vector: loaded }
-
-        if (loaded !== undefined) {
-          this.#context.emit({ kind: 'hash', tag: this.#tag, vector: loaded })
-        }
-
-        return true
-      }
+      case 'base':
+        return state.kind === 'round' && this.#receiveBase(state, from, frame.data, vector.length)
     }
   }
 
+  /** Holds values until the `group` frame arrives, but at most two whole vectors per sender. */
+  #holdEarlyValues(state: Waiting, early: Waiting['early'][number], length: number): boolean {
+    const held = [...state.early.filter(({ from }) => from === early.from), early]
+    const sizes = held.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
+    const bytes = sizes.reduce((sum, size) => sum + size, 0)
+
+    const bytesMax = 2 * length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
+    if (bytes > bytesMax) {
+      return false
+    }
+
+    state.early.push(early)
+    return true
+  }
+
+  #receiveBase(round: Round, from: string, data: Uint8Array, length: number): boolean {
+    const { loading } = round
+    if (loading?.from !== from || loading.vector !== undefined) {
+      return false
+    }
+
+    const vector = decodeValues(data, length, false)
+    if (vector === undefined) {
+      round.loading = undefined
+    } else {
+      round.loading = { ...loading, vector }
+      this.#context.emit({ kind: 'hash', tag: this.#tag, vector })
+    }
+
+    return true
+  }
+
+  /** Handles the hash of a downloaded base, or of our result, which becomes the next base. */
   hashed(vector: Vector, hash: string): void {
     const round = this.#call?.state
     if (round?.kind !== 'round') {
@@ -205,7 +222,8 @@ export class Series {
   advance(): void {
     const call = this.#call
     if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
-      if (call.attempts++ < ATTEMPTS_MAX) {
+      if (call.attempts < ATTEMPTS_MAX) {
+        call.attempts++
         call.state = this.#waiting()
       } else {
         this.#call = undefined
@@ -236,12 +254,13 @@ export class Series {
    * to the tag, excluding peers that timed out as coordinators.
    */
   #contactCoordinator(state: Waiting, length: number): void {
-    const { self, peers, skipped, nowMs, linkTo } = this.#context
-    const present = state.contacted.at(-1)
+    const { self, peers, skipped, nowMs } = this.#context
+    const current = state.contacted.at(-1)
     const isOverdue = nowMs >= this.wakeAtMs
-    if (isOverdue && present !== undefined && present !== self) {
-      state.failed.push(present)
-      skipped.set(present, {
+
+    if (isOverdue && current !== undefined && current !== self) {
+      state.failed.push(current)
+      skipped.set(current, {
         untilMs: nowMs + SKIP_COORDINATOR_MS,
         wasSilent: nowMs < state.untilMs,
       })
@@ -250,37 +269,45 @@ export class Series {
     const coordinator = [...peers]
       .filter((peer) => !skipped.has(peer) && !state.failed.includes(peer))
       .reduce((a, b) => (isNearer(this.#tag, a, b) ? a : b), self)
-    if (coordinator === present && !isOverdue) {
+    if (coordinator === current && !isOverdue) {
       return
     }
 
-    if (coordinator !== present) {
+    if (coordinator !== current) {
       this.#cancel(state)
     }
 
     state.contacted.push(coordinator)
     state.silentAtMs = nowMs + COORDINATOR_SILENCE_MS
     state.untilMs = state.silentAtMs + GATHER_MS_MAX + loadMs(length)
+    this.#send(coordinator, this.#readyFrame(state.ticket, length))
+  }
 
+  /** Describes our vector and our links, from which the coordinator plans the round. */
+  #readyFrame(ticket: number, length: number): Frame<'ready'> {
+    const { peers, linkTo, clusters } = this.#context
     const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
-    this.#send(coordinator, {
+
+    const slowestMs = Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))
+    const measured = clusters ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
+    const roundTrips = measured.map(({ peer, roundTripMs }) => ({
+      peer,
+      ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
+    }))
+
+    return {
       kind: 'ready',
       tag: this.#tag,
-      ticket: state.ticket,
+      ticket,
       round: this.#round,
       length,
       isExact: this.#compress === false,
       base: this.#bases[0]?.hash ?? '',
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
-      roundTripMs: Math.min(
-        0xffff,
-        Math.round(Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))),
-      ),
+      roundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
       relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
-      roundTrips: links
-        .filter(({ roundTripMs }) => this.#context.clusters && roundTripMs > 0)
-        .map(({ peer, roundTripMs }) => ({ peer, ms: Math.min(0xffff, Math.ceil(roundTripMs)) })),
-    })
+      roundTrips,
+    }
   }
 
   #cancel({ contacted }: Waiting): void {
@@ -289,16 +316,19 @@ export class Series {
     }
   }
 
+  /** Starts a round with the group. Returns false if the group is stale or invalid. */
   #join(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
     const { self, linkTo } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
-    const [own] = this.#bases
+    const [ownBase] = this.#bases
 
     if (group.ticket !== state.ticket || !state.contacted.includes(from)) {
       return false
     }
 
-    if (!names.has(self) || names.size < group.members.length || (own && group.base === '')) {
+    const hasDuplicates = names.size < group.members.length
+    const discardsOurBase = ownBase !== undefined && group.base === ''
+    if (!names.has(self) || hasDuplicates || discardsOurBase) {
       return false
     }
 
@@ -306,12 +336,13 @@ export class Series {
       this.#cancel(state)
     }
 
+    // We contribute our change since the base. A peer that joins late has no base, and so no change.
     const { vector } = call
-    const contributes = own !== undefined || group.base === ''
+    const contributes = ownBase !== undefined || group.base === ''
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)
 
-    if (own !== undefined) {
-      add(unsent, own.vector, -1)
+    if (ownBase !== undefined) {
+      add(unsent, ownBase.vector, -1)
     }
 
     if (this.#unsent !== undefined) {
@@ -325,10 +356,10 @@ export class Series {
       }
     }
 
-    const holders = group.members.flatMap(({ peer, hasBase }) =>
-      hasBase && peer !== self ? [peer] : [],
-    )
-    holders.sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
+    const holders = group.members
+      .filter(({ peer, hasBase }) => hasBase && peer !== self)
+      .map(({ peer }) => peer)
+      .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
 
     const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
     const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
@@ -350,17 +381,12 @@ export class Series {
     // The first round exchanges whole vectors rather than changes, and `top` would discard nearly
     // all of their values.
     const compress = this.#compress === 'top' && group.base === '' ? 'int8' : this.#compress
-    const send = (to: string, step: number, counted: number, data: Uint8Array) =>
-      this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, step, counted, data })
-    const isRing = group.isRing && compress === false && group.members.length <= RING_PEERS_MAX
+    const send = (to: string, stepValues: StepValues) =>
+      this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, ...stepValues })
+    const setup = { group, compress, values, contributes, send }
 
-    return new (isRing ? Ring : Butterfly)(this.#context, {
-      group,
-      compress,
-      values,
-      contributes,
-      send,
-    })
+    const isRing = group.isRing && compress === false && group.members.length <= RING_PEERS_MAX
+    return isRing ? new Ring(this.#context, setup) : new Butterfly(this.#context, setup)
   }
 
   #advanceRound(round: Round): 'failed' | undefined {
@@ -415,8 +441,11 @@ export class Series {
     return loading ? stallsAtMs(this.#context, loading.beganMs, group.timeMs) : Infinity
   }
 
+  /** Sends a base to a peer that has requested it, or no data if we cannot or will not. */
   #serve(peer: string, hash: string): boolean {
-    const base = this.#served.has(peer) ? undefined : this.#bases.find((each) => each.hash === hash)
+    const isRepeat = this.#served.has(peer)
+    const base = isRepeat ? undefined : this.#bases.find((known) => known.hash === hash)
+
     this.#served.add(peer)
     this.#send(peer, {
       kind: 'base',
@@ -451,8 +480,6 @@ export class Series {
     this.#context.emit({ kind: 'send', to, frame })
   }
 }
-
-const NO_BASE = new Float32Array()
 
 /** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
 function isNearer(tag: string, a: string, b: string): boolean {

@@ -83,6 +83,9 @@ export interface Context extends AveragingConfig {
   emit(effect: AveragingEffect): void
 }
 
+/** What one member sends to another in one step of an exchange. */
+export type StepValues = Pick<Frame<'values'>, 'step' | 'counted' | 'data'>
+
 /** The inputs that one member needs for exchanging values with its group. */
 export interface ExchangeSetup {
   readonly group: Frame<'group'>
@@ -91,7 +94,7 @@ export interface ExchangeSetup {
   readonly values: Vector
   /** False for a new peer, which averages the others' values but contributes none of its own. */
   readonly contributes: boolean
-  send(to: string, step: number, counted: number, data: Uint8Array): void
+  send(to: string, values: StepValues): void
 }
 
 export interface Exchange {

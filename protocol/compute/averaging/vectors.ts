@@ -7,9 +7,10 @@ import type { Vector } from './types.ts'
  * `clip` scales down neither vector in a group of two.
  */
 export function median(values: readonly number[]): number {
-  return values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
+  return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
 }
 
+/** Adds the values, multiplied by `factor`, to `to` in place. */
 export function add(to: Vector, values: Vector, factor = 1): Vector {
   for (let i = 0; i < to.length; i++) {
     to[i]! += factor * values[i]!
@@ -26,8 +27,7 @@ export function scale(values: Vector, factor: number): Vector {
   return values
 }
 
-/** Returns the root mean square of the values. */
-function sizeOf(values: Vector): number {
+function rootMeanSquare(values: Vector): number {
   let sum = 0
   for (let i = 0; i < values.length; i++) {
     sum += values[i]! * values[i]!
@@ -42,7 +42,7 @@ function sizeOf(values: Vector): number {
  */
 export function clip(vectors: readonly Vector[], factor: number): void {
   const filled = vectors.filter(({ length }) => length > 0)
-  const sizes = filled.map(sizeOf)
+  const sizes = filled.map(rootMeanSquare)
   const limit = factor * median(sizes)
 
   for (const [i, vector] of filled.entries()) {
@@ -80,7 +80,7 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
 
   clip(vectors, 1)
 
-  const dropped = count >> 2
+  const dropped = Math.floor(count / 4)
 
   // At every position, each pass moves the smallest value to one end and the largest to the other.
   for (let low = 0, high = count - 1; low < dropped; low++, high--) {
@@ -109,7 +109,10 @@ function order(low: Vector, high: Vector): void {
   const highs = new Int32Array(high.buffer, high.byteOffset, high.length)
 
   for (let i = 0; i < lows.length; i++) {
-    const swapped = (lows[i]! ^ highs[i]!) & -Number(low[i]! > high[i]!)
+    // The mask has all bits set if the pair is out of order, and none otherwise.
+    const mask = -Number(low[i]! > high[i]!)
+    const swapped = (lows[i]! ^ highs[i]!) & mask
+
     lows[i]! ^= swapped
     highs[i]! ^= swapped
   }
@@ -123,22 +126,25 @@ function order(low: Vector, high: Vector): void {
 export function interleave(values: Vector, direction: 'spread' | 'gather'): Vector {
   const { length } = values
   const result = new Float32Array(length)
+
+  // A stride near the golden ratio spreads the values evenly. It must have no common divisor with
+  // the length, or it would not visit every index.
   let stride = Math.ceil(length * 0.618)
   while (gcd(stride, length) !== 1) {
     stride++
   }
 
-  for (let i = 0, at = 0; i < length; i++) {
+  let strided = 0
+  for (let i = 0; i < length; i++) {
     if (direction === 'spread') {
-      result[i] = values[at]!
+      result[i] = values[strided]!
     } else {
-      result[at] = values[i]!
+      result[strided] = values[i]!
     }
 
-    at += stride
-
-    if (at >= length) {
-      at -= length
+    strided += stride
+    if (strided >= length) {
+      strided -= length
     }
   }
 

@@ -88,9 +88,11 @@ export class Job implements Machine<JobInput, JobEffect> {
   /** The tasks that have been started, and the subset that has no accepted result yet. */
   readonly #begun = new Map<number, Task>()
   readonly #open = new Set<Task>()
+  /** The error message of a peer that declined a task. Our own worker's takes precedence. */
   #declined: Uint8Array | undefined
-  /** The mean time from an assignment to its result. */
+  /** A moving average of the time from an assignment to its result. */
   #meanTaskMs: number | undefined
+  /** The last time at which some peer was working on the job. */
   #busyAtMs: number | undefined
   #isOver = false
   #nowMs = 0
@@ -215,11 +217,9 @@ export class Job implements Machine<JobInput, JobEffect> {
     task.errors.set(from, message)
 
     const own = task.errors.get(this.#config.self)
-    if (
-      task.accepted === undefined &&
-      task.errors.size >= 2 &&
-      (own !== undefined || !this.#hasOwnWorker)
-    ) {
+    const isConfirmed = task.errors.size >= 2 && (own !== undefined || !this.#hasOwnWorker)
+
+    if (task.accepted === undefined && isConfirmed) {
       this.#end({ kind: 'reject', index: task.index, why: 'threw', message: own ?? message })
     }
   }
@@ -227,42 +227,45 @@ export class Job implements Machine<JobInput, JobEffect> {
   /** Accepts or revokes a result, and distrusts the peers that returned a different one. */
   #evaluate(task: Task): void {
     const { index, results } = task
-    const all = [...results]
-    const groups = all.map(([, data]) => all.filter(([, other]) => equalBytes(data, other)))
+    const all = [...results].map(([peer, data]) => ({ peer, data }))
+    const groups = all.map(({ data }) => all.filter((other) => equalBytes(data, other.data)))
     const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), [])
     task.agreeing = largest.length
 
-    const own = all.find(([peer]) => peer === this.#config.self)
+    // If we have a worker, it settles any disagreement. Otherwise the majority does.
     const isDecided = this.#hasOwnWorker
       ? largest.length === all.length
       : 2 * largest.length > all.length
-    const [peer, data] =
-      own ?? (isDecided && largest.length >= this.#config.copies ? largest[0] : undefined) ?? []
-    if (task.accepted !== undefined && (data === undefined || !equalBytes(data, task.accepted))) {
+    const confirmed = isDecided && largest.length >= this.#config.copies ? largest[0] : undefined
+    const winner = all.find(({ peer }) => peer === this.#config.self) ?? confirmed
+
+    const { accepted } = task
+    if (accepted !== undefined && (winner === undefined || !equalBytes(winner.data, accepted))) {
       task.accepted = undefined
       this.#open.add(task)
       this.#effects.push({ kind: 'revoke', index })
     }
 
-    if (peer === undefined || data === undefined) {
+    if (winner === undefined) {
       return
     }
 
     if (this.#open.delete(task)) {
-      this.#effects.push({ kind: 'accept', peer, index, data })
+      this.#effects.push({ kind: 'accept', peer: winner.peer, index, data: winner.data })
     }
 
-    task.accepted = data
+    task.accepted = winner.data
 
-    for (const [other, result] of all) {
-      if (!results.has(other)) {
+    for (const { peer, data } of all) {
+      // Distrusting one peer evaluates its tasks again, which may have removed this result too.
+      if (!results.has(peer)) {
         continue
       }
 
-      if (equalBytes(data, result)) {
-        results.set(other, data) // Equal results share one copy in memory.
+      if (equalBytes(winner.data, data)) {
+        results.set(peer, winner.data) // Equal results share one copy in memory.
       } else {
-        this.#distrust(other, index)
+        this.#distrust(peer, index)
       }
     }
   }
@@ -271,8 +274,12 @@ export class Job implements Machine<JobInput, JobEffect> {
     this.#exclude(peer)
     this.#effects.push({ kind: 'distrust', peer, index })
 
-    const touched = [...this.#begun.values()].filter(({ results }) => results.delete(peer))
-    for (const task of touched) {
+    const affected = [...this.#begun.values()].filter(({ results }) => results.has(peer))
+    for (const { results } of affected) {
+      results.delete(peer)
+    }
+
+    for (const task of affected) {
       this.#evaluate(task)
     }
   }
@@ -281,28 +288,32 @@ export class Job implements Machine<JobInput, JobEffect> {
   #assign(): void {
     let peers = [...this.#peers.values()]
     while (peers.length > 0) {
-      peers = peers.filter((peer) => {
-        const isFailed = peer.tasks.size > 0 && this.#silenceMs(peer.name) >= FAILED_MS
-        if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) {
-          return false
-        }
-
-        const task = this.#nextFor(peer)
-        if (task === undefined) {
-          return false
-        }
-
-        if (peer.tasks.size === 0) {
-          peer.lastSeenAtMs = this.#nowMs
-        }
-
-        peer.tasks.add(task)
-        task.holders.set(peer.name, this.#nowMs)
-        this.#effects.push({ kind: 'assign', peer: peer.name, index: task.index })
-
-        return true
-      })
+      peers = peers.filter((peer) => this.#assignOne(peer))
     }
+  }
+
+  /** Returns false if the peer can take no further task. */
+  #assignOne(peer: Peer): boolean {
+    const isFailed = peer.tasks.size > 0 && this.#silenceMs(peer.name) >= FAILED_MS
+    if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) {
+      return false
+    }
+
+    const task = this.#nextFor(peer)
+    if (task === undefined) {
+      return false
+    }
+
+    // An idle peer sends no heartbeats, so its silence counts only from now on.
+    if (peer.tasks.size === 0) {
+      peer.lastSeenAtMs = this.#nowMs
+    }
+
+    peer.tasks.add(task)
+    task.holders.set(peer.name, this.#nowMs)
+    this.#effects.push({ kind: 'assign', peer: peer.name, index: task.index })
+
+    return true
   }
 
   #nextFor({ name, tasks, workers }: Peer): Task | undefined {
@@ -314,15 +325,16 @@ export class Job implements Machine<JobInput, JobEffect> {
     // Our own results need no confirmation, so our workers are best used on new tasks. They leave
     // the confirmation of other peers' results to those peers, if there are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
-    const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
-    const needed = (task: Task) => this.#needs(task, isSelf)
+    const urgent = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
+    const needsPeer = (task: Task) => this.#needs(task, isSelf)
 
-    return (
-      first.find(needed) ??
-      this.#beginTask() ??
-      open.find(needed) ??
-      (tasks.size < workers ? this.#slowest(open) : undefined)
-    )
+    const next = urgent.find(needsPeer) ?? this.#beginTask()
+    if (next !== undefined) {
+      return next
+    }
+
+    const hasIdleWorker = tasks.size < workers
+    return open.find(needsPeer) ?? (hasIdleWorker ? this.#slowest(open) : undefined)
   }
 
   #beginTask(): Task | undefined {
@@ -393,7 +405,8 @@ export class Job implements Machine<JobInput, JobEffect> {
     this.#busyAtMs ??= this.#nowMs
 
     // Our own worker may still be busy with a duplicate, and can take an open task afterwards.
-    if (open.some(isBusy) || this.#peers.get(this.#config.self)?.tasks.size) {
+    const ownTasks = this.#peers.get(this.#config.self)?.tasks.size ?? 0
+    if (open.some(isBusy) || ownTasks > 0) {
       this.#busyAtMs = this.#nowMs
       return
     }

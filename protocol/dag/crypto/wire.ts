@@ -25,9 +25,7 @@ export const CONTENT = t.record({
 })
 
 export interface Vertex extends t.Infer<typeof CONTENT>, Pick<Signed, 'seen' | 'timeMs' | 'bytes'> {
-  /**
-   * `seen`, which is the number of the author's newest checkpoint, a dot, and the hash of `bytes`.
-   */
+  /** The number of the author's newest checkpoint (`seen`), a dot, and the hash of `bytes`. */
   readonly id: string
   readonly author: string
 }
@@ -80,9 +78,12 @@ export function encodeMessage(message: Message): Uint8Array {
   return t.encode(MESSAGE, { ...message, vertices: message.vertices.map(({ bytes }) => bytes) })
 }
 
-export const digestOf = (bytes: Uint8Array): string => toBase64url(sha256(bytes))
-export const scopeOf = (agreement: string, name: string): string =>
-  digestOf(utf8(`${agreement}/${name}`))
+export const computeDigest = (bytes: Uint8Array): string => toBase64url(sha256(bytes))
+
+/** Returns the id that a DAG's vertices and messages name, which is unique to that DAG. */
+export const deriveScope = (agreement: string, name: string): string =>
+  computeDigest(utf8(`${agreement}/${name}`))
+
 /** Decodes a value of the agreement, which a hostile proposer may have chosen. */
 export const decodeValue = <Value>(codec: t.Codec<Value>, value: unknown): Value | undefined =>
   value instanceof Uint8Array ? t.tryDecode(codec, value) : undefined
@@ -106,7 +107,10 @@ export async function checkVertex(
 ): Promise<Vertex | undefined> {
   const signed = await decodeVertex(crypto.hash, bytes).catch(() => undefined)
   const vertex = signed && fromSigned(signed)
-  return vertex && (known?.has(vertex.id) || (await isSignedFor(crypto, scope, signed)))
-    ? vertex
-    : undefined
+  if (signed === undefined || vertex === undefined) {
+    return undefined
+  }
+
+  const isAuthentic = known?.has(vertex.id) || (await isSignedFor(crypto, scope, signed))
+  return isAuthentic ? vertex : undefined
 }

@@ -44,7 +44,7 @@ export interface CellRoute {
 
 const LABEL = utf8('waypost/1 private')
 
-function infoOf(layer: Layer, tick: number) {
+function hpkeOptions(layer: Layer, tick: number) {
   return { info: new Writer().bytes(LABEL).u8(LAYERS.indexOf(layer)).u32(tick).done() }
 }
 
@@ -57,11 +57,13 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
   const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
   PAYLOAD.write(payload, new Writer(plain))
 
-  const inner = await seal(suite, deliveryKey, plain, infoOf('delivery', tick))
-  return (
-    inner &&
-    seal(suite, middleKey, t.encode(FORWARD, { to: delivery, box: inner }), infoOf('middle', tick))
-  )
+  const deliveryBox = await seal(suite, deliveryKey, plain, hpkeOptions('delivery', tick))
+  if (deliveryBox === undefined) {
+    return undefined
+  }
+
+  const forward = t.encode(FORWARD, { to: delivery, box: deliveryBox })
+  return seal(suite, middleKey, forward, hpkeOptions('middle', tick))
 }
 
 /**
@@ -75,7 +77,7 @@ export async function openBox(
   { tick, box }: { readonly tick: number; readonly box: Uint8Array },
 ): Promise<BoxContent | undefined> {
   const sealed = box.subarray(0, layer === 'middle' ? MIDDLE_BOX_BYTES : DELIVERY_BOX_BYTES)
-  const plain = await open(suite, key, sealed, infoOf(layer, tick))
+  const plain = await open(suite, key, sealed, hpkeOptions(layer, tick))
   if (plain === undefined) {
     return undefined
   }

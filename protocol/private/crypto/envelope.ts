@@ -35,7 +35,7 @@ export type EnvelopeBody = t.Infer<typeof BODY>
 
 const CONTEXT = utf8('waypost/1 private envelope')
 const INFO = { info: CONTEXT }
-const BODY_AT = SIZES.signaturePublicKey + SIZES.signature
+const BODY_OFFSET = SIZES.signaturePublicKey + SIZES.signature
 
 /** Signs and encrypts an envelope. Resolves to undefined if the recipient's prekey is invalid. */
 export async function sealPrivateEnvelope(
@@ -46,15 +46,11 @@ export async function sealPrivateEnvelope(
 ): Promise<Uint8Array | undefined> {
   const body = t.encode(BODY, content)
   const plain = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
-  plain.set(body, BODY_AT)
+  plain.set(body, BODY_OFFSET)
 
   if (content.kind !== 'loop') {
-    plain.set(
-      concat([
-        identity.publicKey,
-        await identity.sign(CONTEXT, concat([parsePeerId(to.id), body])),
-      ]),
-    )
+    const signature = await identity.sign(CONTEXT, concat([parsePeerId(to.id), body]))
+    plain.set(concat([identity.publicKey, signature]))
   }
 
   return seal(suite, to.prekey, plain, INFO)
@@ -89,7 +85,7 @@ async function readBody(
   self: PeerId,
   plain: Uint8Array,
 ): Promise<EnvelopeBody | undefined> {
-  const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_AT))
+  const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_OFFSET))
   if (body === undefined || body.kind === 'loop') {
     return body
   }
@@ -97,14 +93,11 @@ async function readBody(
   // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
   const signed = concat([parsePeerId(self), t.encode(BODY, body)])
   const identity = plain.subarray(0, SIZES.signaturePublicKey)
+  const signature = plain.subarray(identity.length, BODY_OFFSET)
+
   const isSigned =
     (await isKeyOf(suite.hash, parsePeerId(body.from.id), identity)) &&
-    (await suite.signatures.verify(
-      identity,
-      CONTEXT,
-      signed,
-      plain.subarray(identity.length, BODY_AT),
-    ))
+    (await suite.signatures.verify(identity, CONTEXT, signed, signature))
 
   return isSigned ? body : undefined
 }

@@ -48,17 +48,17 @@ export async function readHopRecord(
   }
 
   const { hopKey, identity, signature } = t.decode(RECORD, record)
-  const isValid =
-    (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
-    (await suite.signatures.verify(
-      identity,
-      CONTEXT,
-      record.subarray(0, SIGNED_BYTES),
-      signature,
-    )) &&
-    // With an invalid key, a user could not send a cell in any tick whose route includes this hop.
-    // Those gaps would reveal the user's routes.
-    (await suite.kem.encapsulate(hopKey.key)) !== undefined
+  const signed = record.subarray(0, SIGNED_BYTES)
 
-  return isValid ? hopKey : undefined
+  const isSigned =
+    (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
+    (await suite.signatures.verify(identity, CONTEXT, signed, signature))
+  if (!isSigned) {
+    return undefined
+  }
+
+  // With an invalid key, a user could not send a cell in any tick whose route includes this hop.
+  // Those gaps would reveal the user's routes.
+  const encapsulation = await suite.kem.encapsulate(hopKey.key)
+  return encapsulation === undefined ? undefined : hopKey
 }

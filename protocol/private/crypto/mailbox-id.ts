@@ -29,5 +29,6 @@ export async function storedId(
   mailbox: string,
   envelopeId: Uint8Array,
 ): Promise<string> {
-  return toBase64url((await hash.sha256(utf8(mailbox), envelopeId)).subarray(0, envelopeId.length))
+  const digest = await hash.sha256(utf8(mailbox), envelopeId)
+  return toBase64url(digest.subarray(0, envelopeId.length))
 }

@@ -46,6 +46,7 @@ export type HopEffect =
   | { readonly kind: 'put'; readonly mailbox: PeerId; readonly put: Uint8Array }
   | { readonly kind: 'drop'; readonly reason: DropReason | 'too-few-peers' }
 
+/** What a hop has received for one tick. */
 interface Batch {
   /** How many cells each peer has sent. */
   readonly senders: Map<PeerId, number>
@@ -117,18 +118,29 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
           return drop('unexpected')
         }
 
-        this.#batchOf(input.tick)?.ended.add(input.from)
+        this.#findBatch(input.tick)?.ended.add(input.from)
         return []
 
       case 'opened':
-        if (input.content === undefined) {
-          return drop('unopened')
-        }
-        return this.#batches.get(input.tick)?.contents.push(input.content) ? [] : drop('stale')
+        return this.#addContent(input.tick, input.content)
 
       case 'wake':
         return []
     }
+  }
+
+  #addContent(tick: number, content: BoxContent | undefined): HopEffect[] {
+    if (content === undefined) {
+      return drop('unopened')
+    }
+
+    const batch = this.#batches.get(tick)
+    if (batch === undefined) {
+      return drop('stale')
+    }
+
+    batch.contents.push(content)
+    return []
   }
 
   #admit(id: PeerId, mailbox: PeerId): HopEffect[] {
@@ -145,19 +157,21 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return []
   }
 
+  /** An entry hop accepts cells from its users, and any other hop from the previous layer. */
   #isSender(peer: PeerId): boolean {
     if (this.#ports.layer === 'entry') {
       return this.#users.has(peer)
     }
 
-    return this.#ports.layerOf(peer) === LAYERS[this.#delay - 2]
+    const previousLayer = LAYERS[LAYERS.indexOf(this.#ports.layer) - 1]
+    return this.#ports.layerOf(peer) === previousLayer
   }
 
   /**
    * Returns the batch that collects the cells of this tick, or undefined if the tick is over or too
    * far ahead. A sender's clock may be up to one tick ahead of ours.
    */
-  #batchOf(tick: number): Batch | undefined {
+  #findBatch(tick: number): Batch | undefined {
     const due = this.#tick + 1 - this.#delay
     if (tick !== due && tick !== due + 1) {
       return undefined
@@ -179,7 +193,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       return drop('unexpected')
     }
 
-    const batch = this.#batchOf(cell.tick)
+    const batch = this.#findBatch(cell.tick)
     if (batch === undefined) {
       return drop('stale')
     }
@@ -210,6 +224,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return [{ kind: 'open', cell }]
   }
 
+  /** Starts a tick, and passes on the batch that is due in it. */
   #begin(tick: number): HopEffect[] {
     this.#tick = tick
     const due = tick - this.#delay
@@ -231,11 +246,14 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     switch (this.#ports.layer) {
       case 'entry':
         return this.#forwardAsEntry(due, contents)
-      case 'middle':
-        if ((batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN) {
-          return this.#forward(due, contents)
-        }
-        return contents.flatMap(() => drop('too-few-peers'))
+
+      case 'middle': {
+        const hasEnoughSenders = (batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN
+        return hasEnoughSenders
+          ? this.#forward(due, contents)
+          : contents.flatMap(() => drop('too-few-peers'))
+      }
+
       case 'delivery':
         return this.#deliver(due, contents)
     }
@@ -276,29 +294,15 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
     for (const content of contents) {
       if (content.kind === 'mailbox') {
-        others.push(
-          ...(++puts > TICK_PUTS_MAX
-            ? drop('rate-limited')
-            : [{ ...content, kind: 'put' as const }]),
-        )
-      }
+        puts++
 
-      if (content.kind !== 'user') {
-        continue
-      }
-
-      const queue = queues.get(content.mailbox)
-      if (queue === undefined) {
-        others.push(...drop('unknown-peer'))
-      }
-      // The user would mistake this envelope for cover traffic. It would then not know why its loop
-      // cells were delayed, and would blame its hops.
-      else if (isCover(content.envelope)) {
-        others.push(...drop('malformed'))
-      } else if (queue.length >= USER_QUEUE_MAX) {
-        others.push(...drop('too-much-held'))
-      } else {
-        queue.push(content.envelope)
+        if (puts > TICK_PUTS_MAX) {
+          others.push(...drop('rate-limited'))
+        } else {
+          others.push({ ...content, kind: 'put' })
+        }
+      } else if (content.kind === 'user') {
+        others.push(...enqueue(queues.get(content.mailbox), content.envelope))
       }
     }
 
@@ -312,4 +316,24 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
     return [...cells, ...others]
   }
+}
+
+/** Adds an envelope to a user's queue, or returns the effect that reports why it was dropped. */
+function enqueue(queue: Uint8Array[] | undefined, envelope: Uint8Array): HopEffect[] {
+  if (queue === undefined) {
+    return drop('unknown-peer')
+  }
+
+  // The user would mistake this envelope for cover traffic. It would then not know why its loop
+  // cells were delayed, and would blame its hops.
+  if (isCover(envelope)) {
+    return drop('malformed')
+  }
+
+  if (queue.length >= USER_QUEUE_MAX) {
+    return drop('too-much-held')
+  }
+
+  queue.push(envelope)
+  return []
 }

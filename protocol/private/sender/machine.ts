@@ -7,7 +7,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { pickOne } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { censusOf, type Hop, hopsIn } from '../directory.ts'
+import { type Hop, hopsIn, takeCensus } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'
 import {
   AVOID_TICKS,
@@ -19,7 +19,8 @@ import {
   TICK_ENTRIES_MIN,
   TICK_USERS_MIN,
 } from '../limits.ts'
-import { type ChoicePorts, type End, HopChoice, Loops } from './hop-choice.ts'
+import { type ChoicePorts, type End, HopChoice } from './hop-choice.ts'
+import { Loops } from './loops.ts'
 import { DeliverySchedule, type Outgoing, PrivateOutbox } from './outbox.ts'
 
 export interface SenderPorts extends ChoicePorts {
@@ -81,6 +82,8 @@ interface ChosenHop {
 export const ENDS = ['entry', 'delivery'] as const
 /** The probability per tick that a user abandons an entry hop that cannot forward its cells. */
 const LEAVE_CHANCE = 1 / (2 * POLL_TICKS)
+/** With fewer middle hops to choose from, the entry hop would dictate the route. */
+const MIDDLES_MIN = 2
 
 export class SenderMachine<Item extends Outgoing>
   implements Machine<SenderInput<Item>, SenderEffect<Item>>
@@ -119,8 +122,11 @@ export class SenderMachine<Item extends Outgoing>
   receive(input: SenderInput<Item>, nowMs: number): readonly SenderEffect<Item>[] {
     switch (input.kind) {
       case 'add':
+        this.#outbox.add(input.item)
+        return []
+
       case 'remove':
-        this.#outbox[input.kind](input.item)
+        this.#outbox.remove(input.item)
         return []
 
       case 'status':
@@ -155,6 +161,7 @@ export class SenderMachine<Item extends Outgoing>
     }
   }
 
+  /** Notes a frame from a hop. Returns false unless that hop is the one we use at this end. */
   #noteActivity(end: End, from: PeerId): boolean {
     const chosen = this.#chosen[end]
     if (chosen?.hop.id !== from) {
@@ -165,20 +172,19 @@ export class SenderMachine<Item extends Outgoing>
     return true
   }
 
+  /** Starts a tick: reviews the route, greets both of its ends, and sends one cell. */
   #begin(tick: number, nowMs: number): SenderEffect<Item>[] {
     this.#tick = tick
     const hops = this.#ports.hops(tick)
     this.choice.see(hops, tick)
     this.#evaluateLoops()
 
-    if (
+    const isEntryUseless =
       this.#status !== undefined &&
-      censusOf(hops).isEnough &&
+      takeCensus(hops).isEnough &&
       !(this.#canMix(hops) && this.#hasCommonList())
-    ) {
-      if (this.#ports.random() < LEAVE_CHANCE) {
-        this.#leave('entry', 'absent')
-      }
+    if (isEntryUseless && this.#ports.random() < LEAVE_CHANCE) {
+      this.#leave('entry', 'absent')
     }
 
     const effects: SenderEffect<Item>[] = []
@@ -193,7 +199,7 @@ export class SenderMachine<Item extends Outgoing>
       (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
     this.isReady =
       ENDS.every(isResponsive) &&
-      censusOf(hops).isEnough &&
+      takeCensus(hops).isEnough &&
       this.#canMix(hops) &&
       this.#hasCommonList()
 
@@ -227,29 +233,16 @@ export class SenderMachine<Item extends Outgoing>
    * listed.
    */
   #ensureHop(end: End, hops: readonly Hop[]): PeerId | undefined {
-    const [chosen, other] = [
-      this.#chosen[end],
-      this.#chosen[end === 'entry' ? 'delivery' : 'entry'],
-    ]
+    const chosen = this.#chosen[end]
+    const other = this.#chosen[end === 'entry' ? 'delivery' : 'entry']
+
     if (chosen !== undefined && this.#ports.isOnline(chosen.hop.id)) {
       chosen.ageTicks++
-
       if (chosen.silentTicks !== undefined) {
         chosen.silentTicks++
       }
 
-      const listed = hopsIn(hops, end)
-
-      // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only
-      // if its layer has enough hops.
-      const isUnlisted =
-        listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
-      const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
-
-      // If both ends are silent, our own connection may be down. We wait for the next directory
-      // poll to find out.
-      const limit = SILENT_TICKS + ((other?.silentTicks ?? 0) >= SILENT_TICKS ? POLL_TICKS : 0)
-      if (isUnlisted || silentTicks > limit) {
+      if (isUnlisted(chosen, hopsIn(hops, end)) || isSilent(chosen, other)) {
         this.#leave(end, 'absent')
       }
     }
@@ -293,9 +286,9 @@ export class SenderMachine<Item extends Outgoing>
 
     // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts
     // for them were lost.
-    this.#outbox.lostSince(
-      this.#tick - (chosen.silentTicks ?? 0) - (end === 'entry' ? 1 : 2 * SILENT_TICKS),
-    )
+    const lastSeenTick = this.#tick - (chosen.silentTicks ?? 0)
+    const inTransitTicks = end === 'entry' ? 1 : 2 * SILENT_TICKS
+    this.#outbox.lostSince(lastSeenTick - inTransitTicks)
   }
 
   /**
@@ -306,10 +299,9 @@ export class SenderMachine<Item extends Outgoing>
     const busy = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
     const hasEnoughTraffic =
       (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
-    return (
-      hasEnoughTraffic &&
-      this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
-    )
+    const middlesNeeded = Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)
+
+    return hasEnoughTraffic && this.#reached(hops).length >= middlesNeeded
   }
 
   /**
@@ -337,7 +329,7 @@ export class SenderMachine<Item extends Outgoing>
 
     const reached = this.#reached(hops)
     const good = reached.filter((id) => !this.choice.isAvoided(id))
-    return good.length >= 2 ? good : reached
+    return good.length >= MIDDLES_MIN ? good : reached
   }
 
   #cell(tick: number, hops: readonly Hop[], nowMs: number): CellOrder<Item> | undefined {
@@ -351,11 +343,10 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     const slots = this.#schedule.slots(tick, deliveries)
-    const pickMiddle = (other?: PeerId) =>
-      pickOne(
-        middles.filter((id) => id !== other),
-        random,
-      ) as PeerId
+    const pickMiddle = (excluded?: PeerId) => {
+      const choices = middles.filter((id) => id !== excluded)
+      return pickOne(choices, random) as PeerId
+    }
 
     const attempt = this.isReady
       ? this.#outbox.next(tick, slots, deliveries, pickMiddle)
@@ -369,16 +360,29 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     const sendAtMs = (tick + SEND_FROM + random() * (SEND_UNTIL - SEND_FROM)) * tickMs
-    return {
-      kind: 'cell',
-      tick,
-      sendAtMs,
-      entry,
-      middle,
-      delivery,
-      load: attempt ?? (isLoop ? 'loop' : 'cover'),
-    }
+    const filler = isLoop ? 'loop' : 'cover'
+
+    return { kind: 'cell', tick, sendAtMs, entry, middle, delivery, load: attempt ?? filler }
   }
+}
+
+/**
+ * After an edge outage the list is incomplete for a while, so a hop counts as unlisted only if its
+ * layer has enough hops.
+ */
+function isUnlisted({ hop }: ChosenHop, layer: readonly Hop[]): boolean {
+  return layer.length >= LAYER_HOPS_MIN && !layer.some(({ id }) => id === hop.id)
+}
+
+/** `other` is the hop at the other end of the route. */
+function isSilent(chosen: ChosenHop, other: ChosenHop | undefined): boolean {
+  // A new hop gets extra time for its first frame.
+  const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
+
+  // If both ends are silent, our own connection may be down. We wait for the next directory poll to
+  // find out.
+  const isOtherSilent = (other?.silentTicks ?? 0) >= SILENT_TICKS
+  return silentTicks > SILENT_TICKS + (isOtherSilent ? POLL_TICKS : 0)
 }
 
 function idsIn(hops: readonly Hop[], layer: Hop['layer']): PeerId[] {

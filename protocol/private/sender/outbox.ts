@@ -25,29 +25,31 @@ export class DeliverySchedule {
    */
   slots(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
     const cycle = hops.flatMap((hop) => Array<PeerId>(SLOTS_PER_HOP).fill(hop))
-    const size = cycle.length
-    const missed =
-      this.#tick === undefined ? Math.floor(this.#random() * size) : tick - this.#tick - 1
+    const missedTicks =
+      this.#tick === undefined ? Math.floor(this.#random() * cycle.length) : tick - this.#tick - 1
+
     this.#tick = tick
     this.#slots = this.#slots.filter((slot) => hops.includes(slot))
+    this.#refill(cycle)
 
-    for (let left = Math.min(missed, LAYER_HOPS_MAX * SLOTS_PER_HOP); ; left--) {
-      // Append the next cycle early, so that a message can still find a slot near the end of a
-      // cycle.
-      if (this.#slots.length < size) {
-        this.#slots.push(...shuffled(cycle, this.#random))
-      }
-
-      if (left <= 0) {
-        return this.#slots
-      }
-
+    const skippedSlots = Math.min(missedTicks, LAYER_HOPS_MAX * SLOTS_PER_HOP)
+    for (let i = 0; i < skippedSlots; i++) {
       this.#slots.shift()
+      this.#refill(cycle)
     }
+
+    return this.#slots
   }
 
   take(hop: PeerId): void {
     this.#slots.splice(this.#slots.indexOf(hop), 1)
+  }
+
+  /** Appends the next cycle early, so that a message still finds a slot near the end of a cycle. */
+  #refill(cycle: readonly PeerId[]): void {
+    if (this.#slots.length < cycle.length) {
+      this.#slots.push(...shuffled(cycle, this.#random))
+    }
   }
 }
 
@@ -127,6 +129,8 @@ export class PrivateOutbox<Item extends Outgoing> {
     for (const [item, progress] of this.#items) {
       const { last } = progress
       const hop = item.delivery()
+
+      // If the recipient's delivery hop is not listed, the message goes to its mailbox sooner.
       if (!deliveries.includes(hop)) {
         progress.mailTick ??= tick + RETRY_TICKS
       }
@@ -139,6 +143,7 @@ export class PrivateOutbox<Item extends Outgoing> {
         continue
       }
 
+      // Any delivery hop can store an envelope, so a second attempt uses another one.
       const delivery = slots.find((slot) => (isMail ? slot !== last?.delivery : slot === hop))
       if (delivery === undefined) {
         continue

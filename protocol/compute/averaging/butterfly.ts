@@ -1,105 +1,29 @@
-// The two all-reduce schedules by which the members of a group exchange their values: butterfly and
-// ring.
+// Runs one member's side of a butterfly all-reduce, which is the default schedule.
+//
+// Each member owns a segment of the vector. The owner receives that segment of every other member's
+// vector (their "parts"), averages the parts, and sends the result back. A large group forms a
+// grid, in which members exchange parts only within their row. In that case, the owners in each
+// column also average their results before sending them back.
 
-import type { Frame } from '../frames.ts'
 import { decodeValues, encodeValues, TOP_OF_SEGMENT } from './compression.ts'
-import { gridOf, segmentBounds, stallsAtMs } from './plan.ts'
-import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
-import { add, clip, robustMean, scale, weightedMean } from './vectors.ts'
+import { arrangeGrid, segmentBounds, stallsAtMs } from './plan.ts'
+import type { Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
+import { add, clip, robustMean, weightedMean } from './vectors.ts'
 
 /**
  * A segment's owner waits twice the estimated round time for the other members' parts, but at least
  * this long.
  */
 const PARTS_WAIT_MS_MIN = 1_000
+/** A returned segment is scaled down to at most this many times the size of the median segment. */
+const SEGMENT_CLIP_FACTOR = 2
 
-/**
- * Runs one member's side of a ring all-reduce, in which each member needs links to only two
- * neighbours. Each segment travels around the ring once to be summed, and once more to distribute
- * the mean.
- */
-export class Ring implements Exchange {
-  readonly #beganMs: number
-  readonly #context: Context
-  readonly #setup: ExchangeSetup
-  readonly #members: readonly string[]
-  readonly #position: number
-  readonly #mean: Vector
-  #step = 0
-
-  constructor(context: Context, setup: ExchangeSetup) {
-    this.#context = context
-    this.#setup = setup
-    this.#members = setup.group.members.map(({ peer }) => peer)
-    this.#position = this.#members.indexOf(context.self)
-    this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
-    this.#beganMs = context.nowMs
-    this.#send()
-  }
-
-  get wakeAtMs(): number {
-    return stallsAtMs(this.#context, this.#beganMs, this.#setup.group.timeMs)
-  }
-
-  receive(from: string, { step, data }: Frame<'values'>): boolean {
-    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone) {
-      return false
-    }
-
-    const segment = this.#segment(step + 1)
-    const values = decodeValues(data, segment.length, false)
-    if (values === undefined) {
-      return false
-    }
-
-    if (step < this.#members.length - 1) {
-      add(segment, values)
-    } else {
-      segment.set(values)
-    }
-
-    this.#step++
-
-    if (!this.#isDone) {
-      this.#send()
-    }
-
-    return true
-  }
-
-  advance(): Vector | 'failed' | undefined {
-    if (this.#isDone) {
-      return this.#mean
-    }
-
-    const { self, peers, nowMs } = this.#context
-    const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
-    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : undefined
-  }
-
-  get #isDone(): boolean {
-    return this.#step === 2 * (this.#members.length - 1)
-  }
-
-  #send(): void {
-    const next = this.#members[(this.#position + 1) % this.#members.length]!
-    this.#setup.send(next, this.#step, 1, encodeValues(this.#segment(this.#step).slice(), false))
-  }
-
-  /**
-   * Returns the segment that this member sends in the given step, which is the one it received in
-   * the previous step.
-   */
-  #segment(step: number): Vector {
-    const count = this.#members.length
-    const index = (this.#position - step + 2 * count) % count
-    const bound = (i: number) => Math.round((i * this.#mean.length) / count)
-
-    return this.#mean.subarray(bound(index), bound(index + 1))
-  }
-}
-
-const [PARTS, COLUMN, SEGMENTS] = [0, 1, 2]
+/** The step in which members send their parts to the owners in their row. */
+const PARTS = 0
+/** The step in which the owners in a column exchange their means. Only a grid has it. */
+const COLUMN = 1
+/** The step in which the owners send the averaged segments back to their row. */
+const SEGMENTS = 2
 
 interface Step {
   /** The peers that send in this step, including this peer. */
@@ -109,13 +33,6 @@ interface Step {
   halfAtMs?: number
 }
 
-/**
- * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns
- * a segment of the vector. The owner receives that segment of every other member's vector (their
- * "parts"), averages the parts, and sends the result back. A large group forms a grid, in which
- * members exchange parts only within their row. In that case, the owners in each column also
- * average their results before sending them back.
- */
 export class Butterfly implements Exchange {
   readonly #context: Context
   readonly #setup: ExchangeSetup
@@ -139,7 +56,7 @@ export class Butterfly implements Exchange {
     this.#setup = setup
     this.#beganMs = context.nowMs
 
-    const { rows, columns } = gridOf(setup.group.members)
+    const { rows, columns } = arrangeGrid(setup.group.members)
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
@@ -152,19 +69,15 @@ export class Butterfly implements Exchange {
 
     const isOwner = this.#position < columns
     const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
-    this.#steps = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)].map(
-      (senders) => ({
-        senders,
-        received: new Map(),
-      }),
-    )
-
+    const sendersByStep = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)]
+    this.#steps = sendersByStep.map((senders) => ({ senders, received: new Map() }))
     this.#step = isOwner ? PARTS : SEGMENTS
 
+    const counted = setup.contributes ? 1 : 0
     for (let owner = 0; owner < columns; owner++) {
-      const data = encodeValues(this.#segmentOf(setup.values, owner), setup.compress)
+      const data = encodeValues(this.#segment(setup.values, owner), setup.compress)
       this.#sent.push(data)
-      this.#send([this.#row[owner]!], PARTS, setup.contributes ? 1 : 0, data)
+      this.#send([this.#row[owner]!], { step: PARTS, counted, data })
     }
   }
 
@@ -178,8 +91,8 @@ export class Butterfly implements Exchange {
 
     // Each step waits longer than the previous one, because its senders may themselves have waited
     // until the previous step's deadline.
-    const order =
-      this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
+    const skipsColumn = this.#steps[COLUMN]!.senders.length === 0
+    const order = this.#step === SEGMENTS && skipsColumn ? 2 : this.#step + 1
 
     if (halfAtMs === undefined || compress === false) {
       return stallsAtMs(this.#context, this.#beganMs, group.timeMs, order)
@@ -189,29 +102,23 @@ export class Butterfly implements Exchange {
     return this.#beganMs + Math.max(waitMs, 2 * (halfAtMs - this.#beganMs))
   }
 
-  receive(
-    from: string,
-    { step: number, counted, data }: Pick<Frame<'values'>, 'step' | 'counted' | 'data'>,
-  ): boolean {
+  receive(from: string, { step: number, counted, data }: StepValues): boolean {
     const step = this.#steps[number]
     if (!step?.senders.includes(from) || step.received.has(from)) {
       return false
     }
 
     const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#position
-    const values = decodeValues(
-      data,
-      this.#bounds[owner + 1]! - this.#bounds[owner]!,
-      this.#setup.compress,
-    )
-
+    const length = this.#bounds[owner + 1]! - this.#bounds[owner]!
+    const values = decodeValues(data, length, this.#setup.compress)
     if (values === undefined) {
       return false
     }
 
     step.received.set(from, { values, counted })
 
-    const others = step.received.size - Number(step.received.has(this.#context.self))
+    const hasOwn = step.received.has(this.#context.self)
+    const others = hasOwn ? step.received.size - 1 : step.received.size
     if (others > 0 && 2 * others >= step.senders.length - 1) {
       step.halfAtMs ??= this.#context.nowMs
     }
@@ -223,8 +130,10 @@ export class Butterfly implements Exchange {
     for (;;) {
       const { senders, received } = this.#steps[this.#step]!
       const missing = senders.filter((peer) => !received.has(peer))
-      const awaited =
-        this.#context.nowMs < this.wakeAtMs ? missing.filter((peer) => this.#isAwaited(peer)) : []
+      const isInTime = this.#context.nowMs < this.wakeAtMs
+      const awaited = isInTime ? missing.filter((peer) => this.#isAwaited(peer)) : []
+
+      // An exact mean cannot do without anyone's values.
       if (this.#setup.compress === false && awaited.length < missing.length) {
         return 'failed'
       }
@@ -264,7 +173,7 @@ export class Butterfly implements Exchange {
       }
     }
 
-    const unsent = this.#segmentOf(values, this.#position)
+    const unsent = this.#segment(values, this.#position)
     const vectors = parts.map((part) => part.values)
     const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
     const mean =
@@ -281,7 +190,9 @@ export class Butterfly implements Exchange {
 
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
-    this.#send(this.#step === COLUMN ? column : this.#row, this.#step, this.#counted, data)
+
+    const recipients = this.#step === COLUMN ? column : this.#row
+    this.#send(recipients, { step: this.#step, counted: this.#counted, data })
   }
 
   /**
@@ -293,10 +204,8 @@ export class Butterfly implements Exchange {
     const { senders, received } = this.#steps[SEGMENTS]!
 
     if (compress === 'int8') {
-      clip(
-        [...received.values()].map((segment) => segment.values),
-        2,
-      )
+      const segments = [...received.values()].map((segment) => segment.values)
+      clip(segments, SEGMENT_CLIP_FACTOR)
     }
 
     const mean = new Float32Array(values.length)
@@ -306,11 +215,13 @@ export class Butterfly implements Exchange {
         mean.set(segment.values, this.#bounds[owner])
       }
 
-      if (compress === false || (segment?.counted ?? 0) & (1 << this.#position)) {
+      const includesOurPart = ((segment?.counted ?? 0) & (1 << this.#position)) !== 0
+      if (compress === false || includesOurPart) {
         continue
       }
 
-      const unsent = this.#segmentOf(values, owner)
+      // The owner did not count our part, so we carry it over to the next round.
+      const unsent = this.#segment(values, owner)
       const sent = decodeValues(this.#sent[owner]!, unsent.length, compress)
       if (sent !== undefined) {
         add(unsent, sent)
@@ -320,17 +231,17 @@ export class Butterfly implements Exchange {
     return mean
   }
 
-  #send(to: readonly string[], step: number, counted: number, data: Uint8Array): void {
+  #send(to: readonly string[], values: StepValues): void {
     for (const peer of to) {
       if (peer === this.#context.self) {
-        this.receive(peer, { step, counted, data })
+        this.receive(peer, values)
       } else {
-        this.#setup.send(peer, step, counted, data)
+        this.#setup.send(peer, values)
       }
     }
   }
 
-  #segmentOf(values: Vector, owner: number): Vector {
+  #segment(values: Vector, owner: number): Vector {
     return values.subarray(this.#bounds[owner], this.#bounds[owner + 1])
   }
 }

@@ -1,0 +1,66 @@
+// Writes compute's frames to a stream, and reads them back. Each is prefixed with its length.
+
+import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
+import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
+import { badValue } from '../../protocol/core/base/basic-codecs.ts'
+import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { FrameSplitter } from '../../protocol/core/base/frame-splitter.ts'
+import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+
+/**
+ * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
+ * stream.
+ */
+export const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
+const LENGTH_BYTES = 4
+/** For data below this size, a copy is cheaper than a second write. */
+const SMALL_DATA_BYTES = KIB
+
+/** `data` is always the last field of a frame, so it can be written without being copied. */
+export async function writeFrame(
+  writer: WritableStreamDefaultWriter<Uint8Array>,
+  frame: Frame,
+): Promise<void> {
+  const data = 'data' in frame ? frame.data : NO_BYTES
+  const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
+  const first = new Writer().u32(head.length + data.length).bytes(head)
+
+  if (data.length < SMALL_DATA_BYTES) {
+    await writer.write(first.bytes(data).done())
+  } else {
+    await Promise.all([writer.write(first.done()), writer.write(data)])
+  }
+}
+
+/**
+ * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid.
+ * `onProgress` is called for each chunk of a large frame except the first.
+ */
+export async function* readFrames(
+  readable: ReadableStream<Uint8Array>,
+  onProgress = () => {},
+): AsyncGenerator<Frame, void> {
+  const reader = readable.getReader()
+  const splitter = new FrameSplitter(LENGTH_BYTES, (header) => {
+    if (header.length < LENGTH_BYTES) {
+      return undefined
+    }
+
+    const length = new Reader(header).u32()
+    return length <= FRAME_BYTES_MAX ? LENGTH_BYTES + length : badValue()
+  })
+
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
+    if (splitter.hasPartialFrame) {
+      onProgress()
+    }
+
+    for (const bytes of splitter.push(next.value)) {
+      yield tryDecodeFrame(bytes.subarray(LENGTH_BYTES)) ?? badValue()
+    }
+  }
+
+  if (splitter.hasPartialFrame) {
+    throw new WireError('truncated')
+  }
+}

@@ -1,0 +1,251 @@
+// Assembles the parts of private routes, and passes each incoming frame to the right part. It also
+// keeps this user's address up to date, and sends it to the peers that need it.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { isReservedName } from '../../protocol/core/base/names.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  encodeAddress,
+  type PrivateAddress,
+  tryDecodeAddress,
+} from '../../protocol/private/address.ts'
+import { takeCensus } from '../../protocol/private/directory.ts'
+import {
+  type Cell,
+  isCover,
+  PRIVATE_ENVELOPE_BYTES,
+  tryDecodeRouteFrame,
+} from '../../protocol/private/frames.ts'
+import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { checkOptions, type Endpoint, within } from '../core/index.ts'
+import { getEdges, listRoomLinks } from '../core/internals.ts'
+import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
+import { PrivateChannels } from './channels.ts'
+import type { RoutesContext } from './context.ts'
+import type { RunningHop } from './hop.ts'
+import { Inbox, type SeenMessages } from './inbox.ts'
+import { RunningUser } from './user.ts'
+
+/**
+ * How many recent correspondents are notified of a new address immediately. Other correspondents
+ * learn the address from the next receipt that we send them.
+ */
+const NOTIFIED_MAX = 8
+
+export class Routes {
+  readonly channels: PrivateChannels
+  readonly #context: RoutesContext
+  readonly #user: RunningUser
+  readonly #hop: RunningHop | undefined
+  readonly #inbox: Inbox
+  readonly #sharesAddress: boolean
+  /** The peers that most recently wrote to us over a private route. */
+  #correspondents: readonly PeerId[] = []
+  /** Members of the application's rooms that have our address. */
+  #sharedWith = new Set<string>()
+  #announced: PrivateAddress | undefined
+  #nextTick = Promise.withResolvers<void>()
+
+  constructor(
+    context: RoutesContext,
+    seen: SeenMessages,
+    hop: RunningHop | undefined,
+    { trustedHops = [], shareAddress }: PrivateRoutesOptions,
+  ) {
+    const { host, closed, directory } = context
+    this.#context = context
+    this.#sharesAddress = shareAddress === true
+    this.#hop = hop
+    this.#user = new RunningUser(context, [...trustedHops] as PeerId[])
+    this.channels = new PrivateChannels(context, this.#user)
+    this.#inbox = new Inbox(context, seen, {
+      message: (body, via) => this.channels.receive(body, via),
+      needsReceipt: ({ from, id }) => {
+        this.#noteCorrespondent(from.id)
+        this.#user.sendReceipt(from, id)
+      },
+      receipt: (body) => {
+        this.#noteCorrespondent(body.from.id)
+        this.#user.onReceipt(body)
+      },
+    })
+
+    host.peers.onMessage((from, bytes) => {
+      if (!closed.aborted) {
+        this.#receive(from.id, bytes)
+      }
+    })
+
+    getEdges(host).on('moved', () => this.#inbox.edgeMoved())
+    directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
+    directory.every(1, () => this.#updateAddress())
+  }
+
+  status: PrivateRoutes['status'] = () => {
+    const { directory, closed } = this.#context
+    const hops = directory.usable()
+    const isReady = this.#user.machine.isReady && !closed.aborted
+
+    return { isReady, hops: hops.length, users: takeCensus(hops).users, layer: this.#hop?.layer }
+  }
+
+  address: PrivateRoutes['address'] = async (options = {}) => {
+    checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
+    const { directory, closed, book } = this.#context
+    const { renew = false, timeoutMs = SEND_TICKS * directory.tickMs, signal } = options
+
+    const waitForAddress = async () => {
+      if (renew) {
+        await book.update(directory.time.nowMs(), { renew })
+      }
+
+      // An address is usable once we have a delivery hop, and our mailbox accepts its access key.
+      while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey) {
+        await this.#nextTick.promise
+      }
+
+      return toBase64url(encodeAddress(book.address))
+    }
+
+    const late = () => this.#user.timeoutError('address')
+    return within('address', { timeoutMs, signal, closed, late }, waitForAddress)
+  }
+
+  #receive(from: PeerId, bytes: Uint8Array): void {
+    const frame = tryDecodeRouteFrame(bytes)
+    if (frame === undefined) {
+      return this.#context.host.report.dropped('malformed')
+    }
+
+    if (frame.kind === 'address') {
+      return this.#onAddress(from, frame.address)
+    }
+
+    if (frame.kind === 'status') {
+      return this.#user.runner.dispatch({ ...frame, from })
+    }
+
+    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its
+    // two kinds of cell apart, because a cell that it sends as a user has a `next` hop, and a cell
+    // that it delivers to us has none.
+    const isFromDeliveryHop = from === this.#user.machine.hopAt('delivery')
+    if (frame.kind === 'cell' && frame.next === undefined && isFromDeliveryHop) {
+      this.#delivered(from, frame).catch(this.#context.host.report.failure('receiving a cell'))
+      return
+    }
+
+    void this.#hop?.receive(from, frame)
+  }
+
+  async #delivered(from: PeerId, { box }: Cell): Promise<void> {
+    const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
+    const { runner, loopId } = this.#user
+
+    if (isCover(envelope)) {
+      return runner.dispatch({ kind: 'cell', from, content: 'cover' })
+    }
+
+    const body = await this.#inbox.open(envelope)
+    if (body?.kind === 'loop' && equalBytes(body.id, loopId)) {
+      const sentTick = body.sentAtMs / this.#context.directory.tickMs
+      return runner.dispatch({ kind: 'cell', from, content: sentTick })
+    }
+
+    runner.dispatch({ kind: 'cell', from, content: 'envelope' })
+
+    if (body !== undefined) {
+      await this.#inbox.receive(body, 'relay')
+    }
+  }
+
+  #noteCorrespondent(peer: PeerId): void {
+    const others = this.#correspondents.filter((other) => other !== peer)
+    this.#correspondents = [peer, ...others].slice(0, NOTIFIED_MAX)
+  }
+
+  /** Returns the peers that are in one of the application's rooms and have a link to us. */
+  #roomMembers(): PeerId[] {
+    if (!this.#sharesAddress) {
+      return []
+    }
+
+    const { isBlocked } = this.#context.host.peers
+    const rooms = listRoomLinks(this.#context.host)
+    const links = rooms.filter(({ name }) => !isReservedName(name)).flatMap(({ links }) => links)
+
+    return links
+      .filter(({ peer, via }) => via !== undefined && !isBlocked(peer))
+      .map(({ peer }) => peer)
+  }
+
+  #onAddress(from: PeerId, bytes: Uint8Array): void {
+    const { host, book } = this.#context
+    const address = tryDecodeAddress(bytes)
+    if (address?.id !== from || !this.#roomMembers().includes(from)) {
+      return host.report.dropped('unexpected')
+    }
+
+    // Resend our address, because the peer may have opened its routes after we first sent it. We do
+    // not resend it if we already had the peer's address, because the peer is then only replying to
+    // ours.
+    const known = book.contacts.get(from)
+    if (known?.endSeconds !== address.endSeconds) {
+      this.#sharedWith.delete(from)
+    }
+
+    book.remember(address)
+  }
+
+  async #updateAddress(): Promise<void> {
+    const { host, directory, book } = this.#context
+    const { machine } = this.#user
+
+    // A blocked contact knows our access key, so we replace that key.
+    const blocked = [...book.contacts.keys()].filter(host.peers.isBlocked)
+    const changes = {
+      delivery: machine.hopAt('delivery'),
+      ranking: machine.choice.ranking,
+      renew: blocked.length > 0,
+    }
+
+    await book.update(directory.time.nowMs(), changes)
+
+    for (const peer of blocked) {
+      book.forget(peer)
+    }
+
+    this.#nextTick.resolve()
+    this.#nextTick = Promise.withResolvers()
+
+    if (book.address !== undefined) {
+      this.#announce(book.address)
+    }
+  }
+
+  /** Sends our address to the recent correspondents and room members that do not have it yet. */
+  #announce(address: PrivateAddress): void {
+    const { links, book } = this.#context
+    const { contacts } = book
+
+    if (address !== this.#announced) {
+      this.#announced = address
+      this.#sharedWith.clear()
+
+      for (const contact of this.#correspondents.map((peer) => contacts.get(peer))) {
+        if (contact !== undefined) {
+          this.#user.sendReceipt(contact)
+        }
+      }
+    }
+
+    const members = new Set(this.#roomMembers())
+    for (const peer of members) {
+      if (!this.#sharedWith.has(peer)) {
+        links.send(peer, { kind: 'address', address: encodeAddress(address) })
+      }
+    }
+
+    this.#sharedWith = members
+  }
+}

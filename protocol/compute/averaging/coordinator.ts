@@ -1,0 +1,192 @@
+// Forms groups from the peers that are ready to average. Any peer can be asked to coordinate, even
+// one that is not averaging itself.
+
+import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
+import type { Frame } from '../frames.ts'
+import { GATHER_MS_MAX } from '../limits.ts'
+import { type Candidate, inLatencyRows, loadMs, planRound, rotated } from './plan.ts'
+import type { Context } from './types.ts'
+import { median } from './vectors.ts'
+
+/**
+ * Once half of the expected peers are ready, the coordinator waits this long for the rest before it
+ * starts the round.
+ */
+const GRACE_MS = 2_000
+/** Interval at which a coordinator sends heartbeats to waiting peers. */
+const WAIT_EVERY_MS = 500
+/**
+ * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further
+ * requests are dropped as `rate-limited`.
+ */
+const GATHERINGS_OF_PEER_MAX = 256
+/**
+ * Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest
+ * group is evicted.
+ */
+const GROUPS_KNOWN_MAX = 1_024
+
+/** The peers that are waiting for the next group of one tag. */
+interface Gathering {
+  readonly ready: Map<string, Candidate>
+  closesAtMs: number
+  remindsAtMs: number
+}
+
+export class Coordinator {
+  readonly #context: Context
+  readonly #gatherings = new Map<string, Gathering>()
+  /** The most recent group of each tag. */
+  readonly #groups = new BoundedMap<string, Frame<'group'>>(GROUPS_KNOWN_MAX)
+
+  constructor(context: Context) {
+    this.#context = context
+  }
+
+  get wakeAtMs(): number {
+    const deadlines = [...this.#gatherings.values()].map(({ closesAtMs, remindsAtMs }) =>
+      Math.min(closesAtMs, remindsAtMs),
+    )
+
+    return Math.min(...deadlines)
+  }
+
+  ready(peer: string, frame: Frame<'ready'>): void {
+    const { tag } = frame
+    const waiting = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
+    if (waiting.length >= GATHERINGS_OF_PEER_MAX) {
+      return this.#context.emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
+    const gathering = this.#gatherings.get(tag) ?? {
+      ready: new Map(),
+      closesAtMs: this.#context.nowMs + GATHER_MS_MAX + loadMs(frame.length),
+      remindsAtMs: this.#context.nowMs + WAIT_EVERY_MS,
+    }
+
+    this.#gatherings.set(tag, gathering)
+    gathering.ready.set(peer, { ...frame, peer })
+    this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
+  }
+
+  /**
+   * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to
+   * show that it can use us as its coordinator in the next round.
+   */
+  cancel(peer: string, tag: string): void {
+    this.#gatherings.get(tag)?.ready.delete(peer)
+    this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
+  }
+
+  /** Groups formed by other coordinators are remembered too, in case this peer has to take over. */
+  remember(group: Frame<'group'>): void {
+    this.#groups.set(group.tag, group)
+  }
+
+  advance(): void {
+    const { nowMs, emit } = this.#context
+    for (const [tag, gathering] of this.#gatherings) {
+      const { ready } = gathering
+      for (const peer of ready.keys()) {
+        if (!this.#isPresent(peer)) {
+          ready.delete(peer)
+        }
+      }
+
+      if (ready.size === 0) {
+        this.#gatherings.delete(tag)
+      } else if (this.#isComplete(tag, gathering)) {
+        this.#close(tag, [...ready.values()])
+      } else if (nowMs >= gathering.remindsAtMs) {
+        gathering.remindsAtMs = nowMs + WAIT_EVERY_MS
+        for (const to of ready.keys()) {
+          emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
+        }
+      }
+    }
+  }
+
+  /**
+   * Returns true once the expected peers are ready or the grace period is over. The expected peers
+   * are the members of the previous group, or all peers if this is the first round.
+   */
+  #isComplete(tag: string, gathering: Gathering): boolean {
+    const { self, peers, skipped, nowMs } = this.#context
+    const last = this.#groups.get(tag)
+    const known = last?.members.map(({ peer }) => peer) ?? [self, ...peers]
+    const expected = known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
+    const readyCount = expected.filter((peer) => gathering.ready.has(peer)).length
+
+    if (last === undefined || 2 * readyCount >= expected.length) {
+      // New members of the last group may still be downloading its base, and get extra time.
+      const isLoading = last?.base && last.members.some(({ hasBase }) => !hasBase)
+      const lengths = [...gathering.ready.values()].map(({ length }) => length)
+      const loadingMs = isLoading ? loadMs(median(lengths)) : 0
+
+      gathering.closesAtMs = Math.min(gathering.closesAtMs, nowMs + GRACE_MS + loadingMs)
+    }
+
+    return readyCount === expected.length || nowMs >= gathering.closesAtMs
+  }
+
+  #close(tag: string, ready: Candidate[]): void {
+    const { random, emit } = this.#context
+    this.#gatherings.delete(tag)
+
+    const { base, round } = commonBase(ready, this.#context.self)
+
+    // Owners rotate, so that no peer controls the same segment for long.
+    ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
+    const plan = planRound(inLatencyRows(ready, round) ?? rotated(ready, round))
+    const members = plan.members.map((member) => ({
+      peer: member.peer,
+      uplinkKbps: member.uplinkKbps,
+      hasBase: member.base === base,
+    }))
+
+    const id = randomU32(random)
+    const group = {
+      ...plan,
+      kind: 'group',
+      tag,
+      ticket: 0,
+      id,
+      round: round + 1,
+      base,
+      members,
+    } as const
+
+    this.remember(group)
+
+    for (const { peer, ticket } of ready) {
+      emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
+    }
+  }
+
+  #isPresent(peer: string): boolean {
+    return peer === this.#context.self || this.#context.peers.has(peer)
+  }
+}
+
+/**
+ * Chooses the previous average that most peers share. If no average is shared by more than a third
+ * of the peers that have one, the coordinator prefers its own.
+ */
+function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
+  const holders = ready.filter(({ base }) => base !== '')
+  if (holders.length === 0) {
+    return { base: '', round: median(ready.map(({ round }) => round)) }
+  }
+
+  const sharing = (candidate: Candidate) => holders.filter(({ base }) => base === candidate.base)
+  const mostSharedFirst = (a: Candidate, b: Candidate) =>
+    sharing(b).length - sharing(a).length || b.round - a.round
+
+  const best = holders.toSorted(mostSharedFirst)[0]!
+  const own = holders.find(({ peer }) => peer === self)
+  const isWidelyShared = 3 * sharing(best).length > holders.length
+  const chosen = isWidelyShared ? best : (own ?? best)
+
+  return { base: chosen.base, round: median(sharing(chosen).map(({ round }) => round)) }
+}

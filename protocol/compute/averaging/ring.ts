@@ -1,0 +1,94 @@
+// Runs one member's side of a ring all-reduce, in which each member needs links to only two
+// neighbours. Each segment travels around the ring once to be summed, and once more to distribute
+// the mean.
+
+import type { Frame } from '../frames.ts'
+import { decodeValues, encodeValues } from './compression.ts'
+import { stallsAtMs } from './plan.ts'
+import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
+import { add, scale } from './vectors.ts'
+
+export class Ring implements Exchange {
+  readonly #beganMs: number
+  readonly #context: Context
+  readonly #setup: ExchangeSetup
+  readonly #members: readonly string[]
+  readonly #position: number
+  readonly #mean: Vector
+  #step = 0
+
+  constructor(context: Context, setup: ExchangeSetup) {
+    this.#context = context
+    this.#setup = setup
+    this.#members = setup.group.members.map(({ peer }) => peer)
+    this.#position = this.#members.indexOf(context.self)
+    this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
+    this.#beganMs = context.nowMs
+    this.#send()
+  }
+
+  get wakeAtMs(): number {
+    return stallsAtMs(this.#context, this.#beganMs, this.#setup.group.timeMs)
+  }
+
+  receive(from: string, { step, data }: Frame<'values'>): boolean {
+    const previous = this.#members.at(this.#position - 1)
+    if (from !== previous || step !== this.#step || this.#isDone) {
+      return false
+    }
+
+    const segment = this.#segment(step + 1)
+    const values = decodeValues(data, segment.length, false)
+    if (values === undefined) {
+      return false
+    }
+
+    const isFirstLap = step < this.#members.length - 1
+    if (isFirstLap) {
+      add(segment, values)
+    } else {
+      segment.set(values)
+    }
+
+    this.#step++
+
+    if (!this.#isDone) {
+      this.#send()
+    }
+
+    return true
+  }
+
+  advance(): Vector | 'failed' | undefined {
+    if (this.#isDone) {
+      return this.#mean
+    }
+
+    const { self, peers, nowMs } = this.#context
+    const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
+    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : undefined
+  }
+
+  get #isDone(): boolean {
+    return this.#step === 2 * (this.#members.length - 1)
+  }
+
+  #send(): void {
+    const next = this.#members[(this.#position + 1) % this.#members.length]!
+    const data = encodeValues(this.#segment(this.#step).slice(), false)
+
+    this.#setup.send(next, { step: this.#step, counted: 1, data })
+  }
+
+  /**
+   * Returns the segment that this member sends in the given step, which is the one it received in
+   * the previous step.
+   */
+  #segment(step: number): Vector {
+    const count = this.#members.length
+    const index = (this.#position - step + 2 * count) % count
+    const bound = (i: number) => Math.round((i * this.#mean.length) / count)
+
+    return this.#mean.subarray(bound(index), bound(index + 1))
+  }
+}

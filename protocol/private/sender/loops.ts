@@ -1,0 +1,125 @@
+// Finds hops that drop cells. Loops are cells that a user sends to itself. Hops cannot tell them
+// from messages, so lost loops reveal which hop drops cells.
+//
+// A user trusts only its own loops. It never evaluates hops based on lost messages, because a
+// change of hops would then reveal that it had sent a message.
+
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import {
+  LAYER_HOPS_MAX,
+  LAYER_HOPS_MIN,
+  LOOP_TICKS,
+  LOOP_WINDOW,
+  LOOPS_LOST_MAX,
+  USER_QUEUE_MAX,
+} from '../limits.ts'
+
+/** Enough finished loops to fill the window of every middle hop. */
+const FINISHED_MAX = LAYER_HOPS_MAX * LOOP_WINDOW
+
+interface Loop {
+  readonly middle: PeerId
+  hasReturned: boolean
+  /**
+   * Number of envelopes that the user received while this loop was in transit. Each may delay the
+   * loop by one tick.
+   */
+  others: number
+}
+
+export class Loops {
+  readonly #inTransit = new Map<number, Loop>()
+  #finished: Loop[] = []
+
+  sent(tick: number, middle: PeerId): void {
+    this.#inTransit.set(tick, { middle, hasReturned: false, others: 0 })
+  }
+
+  /**
+   * Records a received envelope. If it is one of our loops, `tick` is the tick in which we sent it.
+   */
+  received(tick?: number): void {
+    for (const [sentTick, loop] of this.#inTransit) {
+      if (sentTick === tick) {
+        loop.hasReturned = true
+      } else if (tick === undefined) {
+        loop.others++
+      }
+    }
+  }
+
+  /**
+   * Evaluates the loops that are due. Returns the id of a middle hop if that hop drops cells.
+   * Returns `ends` if cells are lost on routes through several middle hops, because the entry or
+   * delivery hop is then the likely cause.
+   */
+  evaluate(tick: number): PeerId | 'ends' | undefined {
+    for (const [sentTick, loop] of this.#inTransit) {
+      // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
+      // that an attacker cannot force the user to switch hops by flooding that queue.
+      const isConclusive = loop.hasReturned || loop.others < USER_QUEUE_MAX
+      const mayStillReturn = !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others
+      if (isConclusive && mayStillReturn) {
+        break
+      }
+
+      this.#inTransit.delete(sentTick)
+      if (!isConclusive) {
+        continue
+      }
+
+      this.#finished = [...this.#finished, loop].slice(-FINISHED_MAX)
+
+      if (!loop.hasReturned) {
+        return this.#blame(loop.middle)
+      }
+    }
+
+    return undefined
+  }
+
+  /**
+   * Called when the entry or delivery hop changes, because earlier loops say nothing about the new
+   * route.
+   */
+  clear(): void {
+    this.#inTransit.clear()
+    this.#finished = []
+  }
+
+  /**
+   * Assigns blame for a lost loop. A single middle hop must not be able to force the user to switch
+   * to another entry hop.
+   */
+  #blame(suspect: PeerId): PeerId | 'ends' | undefined {
+    const finished = this.#finished
+
+    // Consecutive losses through several middle hops point to one of the ends.
+    const lostInARow = finished.slice(finished.findLastIndex(({ hasReturned }) => hasReturned) + 1)
+    if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) {
+      return 'ends'
+    }
+
+    // So do too many losses besides those of the worst middle hop.
+    const lost = recentlyLost(finished)
+    const lostViaWorst = Math.max(...lost.map(({ middle }) => loopsVia(middle, lost).length))
+    if (lost.length - lostViaWorst > LOOPS_LOST_MAX) {
+      return 'ends'
+    }
+
+    if (recentlyLost(loopsVia(suspect, finished)).length <= LOOPS_LOST_MAX) {
+      return undefined
+    }
+
+    this.#finished = finished.filter(({ middle }) => middle !== suspect)
+    return suspect
+  }
+}
+
+function recentlyLost(loops: readonly Loop[]): Loop[] {
+  return loops.slice(-LOOP_WINDOW).filter(({ hasReturned }) => !hasReturned)
+}
+
+function loopsVia(hop: PeerId, loops: readonly Loop[]): Loop[] {
+  return loops.filter(({ middle }) => middle === hop)
+}
