@@ -18,7 +18,7 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { checkOptions, type Endpoint, within } from '../core/index.ts'
+import { checkOptions, within } from '../core/index.ts'
 import { getEdges, listRoomLinks } from '../core/internals.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { PrivateChannels } from './channels.ts'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getAgreementAccess } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { Member } from '../../client/agreement/member.ts'
+import { RunningMember } from '../../client/agreement/member.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { openDag, openNetworkState } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -85,7 +85,7 @@ it('stores a batch once, however often a member proposes it', async () => {
   own.append('1A').catch(() => {})
   const value = await summary.promise
   await expect.poll(() => dag.pending).toBe(1)
-  const answered = vi.spyOn(Member.prototype, 'dispatch')
+  const answered = vi.spyOn(RunningMember.prototype, 'dispatch')
   const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
   onTestFinished(() => answered.mockRestore())
 

@@ -11,11 +11,10 @@ import { ATTACKS } from './simulation/attacks.ts'
 /** The file in protocol/, the code that implements the defence, and the code that replaces it. */
 type Removal = readonly [file: string, defence: string, replacement: string]
 
-const [HOP, SENDER, LOOPS] = [
-  'private/hop/machine.ts',
-  'private/sender/machine.ts',
-  'private/sender/hop-choice.ts',
-]
+const HOP = 'private/hop/machine.ts'
+const SENDER = 'private/sender/machine.ts'
+const LOOPS = 'private/sender/loops.ts'
+
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   replay: [HOP, 'batch.seen.has(beginning)', 'false'],
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
@@ -34,18 +33,18 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   droppingMiddle: [SENDER, '!this.choice.isAvoided(id)', 'true'],
   droppingEntry: [SENDER, "this.#leave('entry', 'lossy')", ''],
   droppingDelivery: [SENDER, "this.#leave('delivery', 'lossy')", '{}'],
-  drivingAway: [LOOPS, 'lost.length - ofWorst', 'lost.length'],
+  drivingAway: [LOOPS, 'lost.length - lostViaWorst', 'lost.length'],
   drivingAwayByFlood: [LOOPS, 'loop.others++', '{}'],
-  lyingEntry: [SENDER, "Math.max(2, hopsIn(hops, 'middle').length / 2)", '1'],
+  lyingEntry: [SENDER, "Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)", '1'],
   countingDestinations: [
     'private/sender/outbox.ts',
     'this.#slots.filter((slot) => hops.includes(slot))',
     '[]',
   ],
-  sybils: ['private/directory.ts', 'ofAsn === 0', 'true'],
+  sybils: ['private/directory.ts', 'sameAsn === 0', 'true'],
   operatorsHops: ['private/sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
   markedKeys: [SENDER, 'equalBytes(digest, own)', 'true'],
-  falseCover: [HOP, 'isCover(content.envelope)', 'false'],
+  falseCover: [HOP, 'isCover(envelope)', 'false'],
   walkingThroughEntries: [SENDER, 'if (isBoth)', 'if (false)'],
   smallCrowd: ['private/directory.ts', 'users >= USERS_MIN', 'true'],
 }

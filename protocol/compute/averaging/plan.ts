@@ -167,9 +167,9 @@ export function rotated<Member>(members: readonly Member[], by: number): Member[
 }
 
 /**
- * Orders the members so that `arrangeGrid` puts peers with short round trips into the same row, because
- * two of a grid's three steps stay within a row. Returns undefined if the group forms no grid, or
- * no pair was measured. A pair counts as near only if neither peer reports otherwise.
+ * Orders the members so that `arrangeGrid` puts peers with short round trips into the same row,
+ * because two of a grid's three steps stay within a row. Returns undefined if the group forms no
+ * grid, or no pair was measured. A pair counts as near only if neither peer reports otherwise.
  */
 export function inLatencyRows(
   members: readonly Candidate[],

@@ -336,7 +336,7 @@ export class Series {
       this.#cancel(state)
     }
 
-    // We contribute our change since the base. A peer that joins late has no base, and so no change.
+    // We contribute our change since the base. A peer that joins late has no base yet.
     const { vector } = call
     const contributes = ownBase !== undefined || group.base === ''
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)

@@ -38,7 +38,7 @@ export class HopChoice {
     this.ranking = ports.ranking
   }
 
-  /** Takes note of the current directory: adds new hops to the ranking, and ends expired bans. */
+  /** Adds newly listed hops to the ranking, and stops avoiding those whose time is up. */
   see(hops: readonly Hop[], tick: number): void {
     for (const [hop, untilTick] of this.#avoided) {
       if (untilTick <= tick) {
