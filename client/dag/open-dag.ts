@@ -9,7 +9,7 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { type Batch, decodeData } from '../../protocol/dag/batch.ts'
+import { type Batch, copyData } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
 import { uncheckedBytesMax, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
@@ -165,7 +165,7 @@ export class OpenDag {
       }
     }
 
-    this.data = decodeData(this.machine.checkpoint)
+    this.data = copyData(this.machine.checkpoint)
     this.#agreement.claim(this.#key, this.#resource.closed, {
       asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
       decided: (decision) => {
@@ -398,7 +398,7 @@ export class OpenDag {
   #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
     void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
-    this.data = decodeData(checkpoint)
+    this.data = copyData(checkpoint)
 
     const finalVertices = batch === undefined ? [] : this.toFinalVertices(batch)
     for (const vertex of finalVertices) {

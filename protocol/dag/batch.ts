@@ -44,7 +44,8 @@ export const FIRST_CHECKPOINT: Checkpoint = {
 export const totalBytes = (vertices: readonly Vertex[]): number =>
   vertices.reduce((sum, { bytes }) => sum + bytes.length, 0)
 
-export const decodeData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
+/** Returns the data of a checkpoint as a new map, which the caller may change. */
+export const copyData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
 
 /**
  * Returns true if no decision after the checkpoint with this number may include the vertex. The id
@@ -102,7 +103,7 @@ function applyWhatFits(
   apply: Apply,
 ): Applied | undefined {
   const applyFor = (authors: readonly string[]): Applied | undefined => {
-    const map = decodeData(before)
+    const map = copyData(before)
     const results = vertices.map((vertex) => authors.includes(vertex.author) && apply(vertex, map))
     const data = encodeData(map)
 

@@ -5,12 +5,7 @@ import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { decode } from '../../protocol/core/base/codec.ts'
 import { fromHex } from '../../protocol/core/base/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import {
-  computeOutcome,
-  decodeData,
-  FIRST_CHECKPOINT,
-  totalBytes,
-} from '../../protocol/dag/batch.ts'
+import { computeOutcome, copyData, FIRST_CHECKPOINT, totalBytes } from '../../protocol/dag/batch.ts'
 import { ORDER, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
 import {
@@ -449,7 +444,7 @@ it.each([
     true,
   ])
 
-  expect([...decodeData(checkpoint).keys()]).toEqual([ada.id, bob.id])
+  expect([...copyData(checkpoint).keys()]).toEqual([ada.id, bob.id])
 })
 
 it('computes the same checkpoint whether or not the engine preserves the payload of a NaN', () => {

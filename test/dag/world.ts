@@ -6,7 +6,7 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { type Apply, type Batch, computeOutcome, decodeData } from '../../protocol/dag/batch.ts'
+import { type Apply, type Batch, computeOutcome, copyData } from '../../protocol/dag/batch.ts'
 import { computeDigest, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
 import type { Peer } from '../../protocol/dag/requests.ts'
@@ -45,7 +45,7 @@ export class Device implements Peer {
   }
 
   get data() {
-    return decodeData(this.machine.checkpoint)
+    return copyData(this.machine.checkpoint)
   }
 }
 
