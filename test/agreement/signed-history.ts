@@ -2,7 +2,7 @@
 // resulting proofs.
 
 import { verifyDecision } from '../../client/agreement/index.ts'
-import { decisionOf } from '../../client/agreement/proposals.ts'
+import { toDecision } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { signBallot, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
@@ -103,7 +103,7 @@ async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }
     }
   }
 
-  return all.map((each) => ({ id: founding.id, proof: decisionOf(founding, all, each).proof }))
+  return all.map((each) => ({ id: founding.id, proof: toDecision(founding, all, each).proof }))
 }
 
 export async function simulatedProofs(members: number, decisions: number, seed: number) {
