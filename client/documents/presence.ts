@@ -8,7 +8,7 @@
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
   type Contact,
   type DeclaredPresence,
@@ -134,6 +134,11 @@ export class DocumentPresence {
 }
 
 function parseState(state: Uint8Array): Pick<Peer<Presence>, 'connectionId' | 'presence'> {
+  // The edge enforces this limit too, but a link would carry far more.
+  if (state.length > LIVE_BYTES_MAX) {
+    throw new WireError('bad-value')
+  }
+
   const [connectionId, presence] = decodeCbor(state)
   const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
   if (typeof connectionId !== 'string' || !isPlainObject) {
