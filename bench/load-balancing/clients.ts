@@ -4,7 +4,7 @@
 
 import {
   BOUNDED_LOAD,
-  indexOfMin,
+  cheapestHealthy,
   type Strategy,
   type Target,
 } from '../../protocol/core/edge/balancing-strategies.ts'
@@ -174,7 +174,7 @@ export class Crowd {
           .map((target) => ({ ...target, latencyMs: this.#msOf(client, indexOf(target)) }))
       : order
 
-    const at = strategy?.(head, request) ?? indexOfMin(head, ({ latencyMs = 0 }) => latencyMs)
+    const at = strategy?.(head, request) ?? cheapestHealthy(head, ({ latencyMs = 0 }) => latencyMs)
     return indexOf(head[at] as Target)
   }
 

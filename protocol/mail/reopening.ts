@@ -6,7 +6,7 @@
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
 import { MINUTE_MS } from '../core/base/units.ts'
-import type { SocketEnd } from '../core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEnd } from '../core/reconnecting-socket/types.ts'
 
 /** The delay before a refused mailbox is opened again. It doubles up to the maximum. */
 export const REOPEN_BASE_MS = 2_000

@@ -56,6 +56,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'protocol/core/admission',
       'pass.ts',
       'pass-issuer.ts',
+      'replay-cache.ts',
       'challenge.ts',
       'keys.ts',
       'pass-secret.ts',

@@ -6,9 +6,10 @@ import {
   PASSES_PER_SECOND_CALM,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
-import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
+import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
 import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
+import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'

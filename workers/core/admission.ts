@@ -131,7 +131,7 @@ export async function issuePass(
 
   const issued = await decidePass(context, body, terms, nowMs)
   if (typeof issued !== 'string') {
-    context.load.note(nowMs)
+    context.load.recordPass(nowMs)
   }
 
   return issued

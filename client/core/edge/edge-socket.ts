@@ -9,10 +9,7 @@
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type {
-  SocketEffect,
-  SocketInput,
-} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

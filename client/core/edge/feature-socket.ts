@@ -4,11 +4,8 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
-import {
-  ReconnectingSocket,
-  type SocketEnd,
-  type SocketState,
-} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { ReconnectingSocket } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEnd, SocketState } from '../../../protocol/core/reconnecting-socket/types.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,

@@ -51,7 +51,7 @@ export class LaterKeys {
         const answer = await join.receive(bytes)
         return answer.kind === 'drop'
           ? answer
-          : { kind: 'joined', number: answer.path, reply: undefined }
+          : { kind: 'joined', pathNumber: answer.path, reply: undefined }
       },
     }
   }
@@ -69,7 +69,7 @@ export class LaterKeys {
           return { kind: 'repeat', bytes: answer.accept }
         }
 
-        return { kind: 'joined', number: answer.path, reply: answer.accept }
+        return { kind: 'joined', pathNumber: answer.path, reply: answer.accept }
       },
     }
   }

@@ -226,12 +226,12 @@ export class SecureLink {
           return
         }
 
-        state.attached = { session, number: effect.number }
+        state.attached = { session, number: effect.pathNumber }
         return state.receivedOn.clear()
       }
 
       case 'open':
-        return state && this.#open(state, effect.first, effect.roundTripMs)
+        return state && this.#open(state, effect.sendsFirst, effect.roundTripMs)
 
       case 'detach':
         return state && this.#detach(state)

@@ -3,7 +3,7 @@
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
-import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'

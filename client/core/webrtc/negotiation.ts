@@ -4,12 +4,12 @@
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
-import {
-  type NegotiationConfig,
-  type NegotiationEffect,
-  type NegotiationInput,
-  NegotiationMachine,
-} from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type {
+  NegotiationConfig,
+  NegotiationEffect,
+  NegotiationInput,
+} from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'

@@ -11,7 +11,7 @@ import {
   CHANNEL_LOW_BYTES,
   CONNECTIONS_MAX,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import {
   type Connector,
   DATA_CHANNELS,

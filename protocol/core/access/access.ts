@@ -1,5 +1,5 @@
 // Describes what an application allows a user to do, and checks requests against those permissions.
-// Both tokens and the `authorize` hook produce an `Access`.
+// Both tokens and the `authorize` hook produce an `Access`. An edge that requires one is *closed*.
 
 import { SERVER_USER_ID } from './server-user.ts'
 
@@ -71,6 +71,8 @@ export const TOKEN_LENGTH_MAX = 4_096
  */
 export const USER_BYTES_MAX = 512
 
+// ---- validating an access -----------------------------------------------------------------------
+
 interface FieldRule {
   /** Completes the error message "NAME must be …". */
   readonly expected: string
@@ -90,7 +92,7 @@ const RIGHTS_LIST: FieldRule = {
 const FIELDS = new Map<string, FieldRule>([
   ['userId', { expected: 'a string', isValid: (value) => typeof value === 'string' }],
   ['loggedInAt', DATE],
-  ['claims', { expected: 'an object', isValid: isObject }],
+  ['claims', { expected: 'an object', isValid: isPlainObject }],
   ['networks', STRING_LIST],
   ['rooms', STRING_LIST],
   ['documents', STRING_LIST],
@@ -109,7 +111,7 @@ function isStringList(value: unknown): value is string[] {
  * Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so it would
  * otherwise pass as an empty `Access`, which allows everything.
  */
-function isObject(value: unknown): value is object {
+function isPlainObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
 
@@ -118,7 +120,7 @@ function isObject(value: unknown): value is object {
  * misspelt name would be ignored, and would then restrict nothing.
  */
 export function accessProblem(value: unknown): string | undefined {
-  if (!isObject(value)) {
+  if (!isPlainObject(value)) {
     return 'the access must be an object'
   }
 
@@ -154,6 +156,8 @@ export function accessProblem(value: unknown): string | undefined {
 export function userJson({ userId, claims }: Access): string {
   return JSON.stringify({ userId, claims })
 }
+
+// ---- checking a request against an access -------------------------------------------------------
 
 /** What a request wants to do. */
 export interface AccessNeed {
@@ -200,8 +204,9 @@ export function denialOf(
 }
 
 /**
- * A prefix that is meant for rooms could match a document's random id by accident, so only the
- * whole id or `*` matches a document.
+ * Returns true if the user may only receive in the room, or only read the document. A prefix that
+ * is meant for rooms could match a document's random id by accident, so only the whole id or `*`
+ * matches a document.
  */
 export function isReadOnly(
   { readOnly = [] }: Access,

@@ -1,5 +1,6 @@
-// On a closed edge, a socket stays open only while its lease is valid, so the client must keep
-// renewing the lease. The Worker grants a lease after checking the user's access.
+// A *lease* is a time-limited permission to keep a socket open on a closed edge, which is one that
+// requires users to log in. The Worker grants a lease after checking the user's access, and the
+// client must keep renewing it.
 
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
@@ -26,7 +27,10 @@ export interface Lease {
   /** The user's id and claims, as JSON. */
   readonly user: string
   readonly lifetimeMs: number
-  /** Absent for a guest, whose token cannot be revoked. */
+  /**
+   * Identifies the user's token, so that revoking it ends the lease. Absent for a guest, whose
+   * token cannot be revoked.
+   */
   readonly grant?: Grant
 }
 
@@ -40,9 +44,9 @@ function tokenLeaseMaxMs(accessLeaseMs: number): number {
 }
 
 /**
- * A token's claims cannot change before it expires, so its lease may last that long. `validForMs`
- * is 0 if the `authorize` hook made the decision, because the hook may decide differently at any
- * time.
+ * Returns how long a new lease lasts. `validForMs` is the remaining life of the token, whose claims
+ * cannot change before it expires. It is 0 if the `authorize` hook made the decision, because the
+ * hook may decide differently at any time.
  */
 export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
   return Math.max(accessLeaseMs, Math.min(validForMs, tokenLeaseMaxMs(accessLeaseMs)))
@@ -59,7 +63,8 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
 export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: AccessNeed): Lease {
   let denied: number = isReadOnly(access, need) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED)) {
-    if (access.rights?.includes(right as Right) === false) {
+    const lacksRight = access.rights !== undefined && !access.rights.includes(right as Right)
+    if (lacksRight) {
       denied |= bit
     }
   }

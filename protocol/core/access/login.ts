@@ -25,6 +25,7 @@ export interface LoginRequest {
   readonly missingUserId?: string | undefined
 }
 
+/** The body of a successful response: what the page needs to connect as this user. */
 export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
   readonly userId: string
   readonly token: string

@@ -23,7 +23,10 @@ export interface SocketCaller {
    * clients use leases instead.
    */
   readonly untilMs?: number | undefined
-  /** Set if a user connects with another library. Waypost clients have their grant in the lease. */
+  /**
+   * Identifies the token of a user who connects with another library, so that it can be revoked.
+   * Waypost clients have this in their lease (lease.ts).
+   */
   readonly grant?: Grant | undefined
 }
 

@@ -1,5 +1,6 @@
-// The challenge that a client must answer to get a pass. It is authenticated with a MAC, so the
-// edge does not have to store it.
+// The challenge that a client must answer to get a pass, which is its ticket for the edge. A
+// challenge is authenticated with a MAC, so the edge does not have to store it. The numbers below
+// are lengths in bytes.
 //
 //   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4
 //   ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
@@ -58,11 +59,15 @@ const TAG_BYTES = 4
 export interface Challenge {
   readonly bytes: Uint8Array
   readonly timeMs: number
+  /**
+   * What the challenge may be used for. It is one of the values of `SCOPE`, unless it is forged.
+   */
   readonly scope: number
   /** The number of leading zero bits that each puzzle's hash must have. */
   readonly bits: number
 }
 
+/** The purpose of a challenge. It must be the same when the challenge is made and verified. */
 export interface ChallengeFor {
   readonly scope: Scope
   /**
@@ -90,7 +95,7 @@ export async function makeChallenge(
     .u8(scope)
     .u8(bits)
     .u8(PROOF_OF_WORK_PUZZLES)
-    .u8(0)
+    .u8(0) // reserved
     .bytes(random(SALT_BYTES))
     .bytes(resource.subarray(0, TAG_BYTES))
   const prefix = writer.done().slice()
@@ -142,12 +147,14 @@ export async function checkChallenge(
   }
 
   const tag = bytes.subarray(PREFIX_BYTES - TAG_BYTES, PREFIX_BYTES)
-  if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES))) {
+  const isForResource = equalBytes(tag, resource.subarray(0, TAG_BYTES))
+  if (challenge.scope !== scope || !isForResource) {
     return 'foreign'
   }
 
   const ageMs = nowMs - challenge.timeMs
-  if (ageMs < -CHALLENGE_EARLY_MS || ageMs > CHALLENGE_LIFETIME_MS) {
+  const isFromFuture = ageMs < -CHALLENGE_EARLY_MS
+  if (isFromFuture || ageMs > CHALLENGE_LIFETIME_MS) {
     return 'expired'
   }
 

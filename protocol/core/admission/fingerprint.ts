@@ -43,6 +43,7 @@ const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string
   return toBase64url(digest.subarray(0, FINGERPRINT_BYTES))
 })
 
+/** Adding or removing the `authorize` hook changes the fingerprint too. */
 export function admissionFingerprint(env: object): string {
   return hashOfSettings(env as Record<string, unknown>) + (hasAuthorizeHook ? '+hook' : '')
 }

@@ -53,7 +53,11 @@ export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
  */
 export const CLIENT_SCOPE = 3
 
-/** What a challenge may be used for. Do not reuse the number of a removed scope. */
+/**
+ * What a challenge may be used for. Each challenge is also tied to a *resource*, which includes the
+ * *audience*: a hash of the edge's origin and the network. Do not reuse the number of a removed
+ * scope.
+ */
 export const SCOPE = {
   pass: 1, // the resource is the audience
   mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope

@@ -1,7 +1,11 @@
 // Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
+//
+// A *pass* is a short-lived ticket which certifies that a client owns its peer id. To get one, the
+// client signs a challenge, and solves a proof of work if the edge demands one. A *voucher* is a
+// special challenge that another peer has already paid for. It names the one peer that may use it,
+// and needs no work.
 
 import { concat, Reader, utf8 } from '../base/bytes.ts'
-import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { isEphemeral } from '../crypto/identity-keys.ts'
 import { SIZES, type Suite } from '../crypto/suite.ts'
@@ -9,76 +13,11 @@ import { compactVerifier } from '../identity/compact-signatures.ts'
 import { peerIdOf, peerIdOfPreimage } from '../identity/keys.ts'
 import { type AdmissionRefusal, checkChallenge, readChallenge } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
-import {
-  CHALLENGE_BYTES,
-  CHALLENGE_LIFETIME_MS,
-  PASS_LIFETIME_MS,
-  PROOF_OF_WORK_BYTES,
-  SCOPE,
-} from './limits.ts'
+import { CHALLENGE_BYTES, PASS_LIFETIME_MS, PROOF_OF_WORK_BYTES, SCOPE } from './limits.ts'
 import { mintPass } from './pass.ts'
 import { audienceOf, NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
-
-/**
- * Maximum number of times that one challenge may be submitted, which allows retries after a lost
- * response. Each attempt costs a signature check. Further attempts are refused as `spent`.
- */
-export const CHALLENGE_TRIES_MAX = 4
-/**
- * Maximum number of entries in each of the replay cache's two generations. An entry takes about 150
- * bytes. When the newer generation is full, the older one is dropped.
- */
-export const SPENT_REMEMBERED_MAX = 8_192
-
-/**
- * Remembers recently used challenges, so that a replayed request is refused and one proof of work
- * cannot buy many signature checks. Each isolate of an edge has its own cache, so this limits
- * replays rather than preventing them.
- */
-export class ReplayCache {
-  /** The number of uses of each challenge, in two generations. */
-  #newer = new Map<string, number>()
-  #older = new Map<string, number>()
-  #rotatedAtMs = 0
-
-  /** Returns true if the challenge has already been submitted as often as is allowed. */
-  isSpent(challenge: Uint8Array, triesMax = CHALLENGE_TRIES_MAX): boolean {
-    return this.#count(toBase64url(challenge)) >= triesMax
-  }
-
-  /**
-   * Records one use of a challenge. Call it only after the proof of work has been verified or
-   * waived, so that invalid requests cannot fill the cache. Returns false if the challenge is
-   * spent. Another request may have spent it while the proof was being verified.
-   */
-  take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
-    if (this.isSpent(challenge, triesMax)) {
-      return false
-    }
-
-    this.#rotateIfDue(nowMs)
-
-    const key = toBase64url(challenge)
-    this.#newer.set(key, this.#count(key) + 1)
-    return true
-  }
-
-  #rotateIfDue(nowMs: number): void {
-    const hasOlderExpired = nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS
-    const isNewerFull = this.#newer.size >= SPENT_REMEMBERED_MAX
-
-    if (hasOlderExpired || isNewerFull) {
-      this.#older = this.#newer
-      this.#newer = new Map()
-      this.#rotatedAtMs = nowMs
-    }
-  }
-
-  #count(key: string): number {
-    return this.#newer.get(key) ?? this.#older.get(key) ?? 0
-  }
-}
+import { CHALLENGE_TRIES_MAX, type ReplayCache } from './replay-cache.ts'
 
 export const PASS_REQUEST_BYTES =
   CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
@@ -88,6 +27,7 @@ export const EPHEMERAL_PASS_REQUEST_BYTES =
 
 export interface PassIssuer extends Pick<Suite, 'hash' | 'signatures' | 'ed25519'> {
   readonly ring: KeyRing
+  /** The challenges that this isolate has seen recently. */
   readonly spent: ReplayCache
 }
 
@@ -119,57 +59,12 @@ export interface PassTerms {
 }
 
 interface PassRequest {
-  readonly challenge: Uint8Array
+  readonly challengeBytes: Uint8Array
   readonly proofOfWork: Uint8Array
   /** The peer id that the request claims. */
   readonly subject: Uint8Array
+  /** Verifies the request's signature, which must be by the subject and cover this message. */
   hasSigned(message: Uint8Array): Promise<boolean>
-}
-
-/**
- * Resolves to undefined if the request is malformed.
- *
- * This is the only place where Ed25519 can earn a pass. The subject is a hash of the kind that we
- * check here, so it is never the id of a persistent identity, and a pass acts only for its subject.
- */
-async function readPassRequest(
-  issuer: PassIssuer,
-  body: Uint8Array,
-): Promise<PassRequest | undefined> {
-  if (body.length !== PASS_REQUEST_BYTES && body.length !== EPHEMERAL_PASS_REQUEST_BYTES) {
-    return undefined
-  }
-
-  const reader = new Reader(body)
-  const challenge = reader.bytes(CHALLENGE_BYTES)
-  const proofOfWork = reader.bytes(PROOF_OF_WORK_BYTES)
-
-  // A persistent identity sends its whole public key, and signs with ML-DSA.
-  if (body.length === PASS_REQUEST_BYTES) {
-    const publicKey = reader.bytes(SIZES.signaturePublicKey)
-    const signature = reader.rest()
-    const subject = await peerIdOf(issuer.hash, publicKey)
-    const hasSigned = (message: Uint8Array) =>
-      issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
-
-    return { challenge, proofOfWork, subject, hasSigned }
-  }
-
-  // An ephemeral identity sends the preimage of its id, and signs with Ed25519.
-  const preimage = reader.bytes(SIZES.idPreimage)
-  if (!isEphemeral(preimage)) {
-    return undefined
-  }
-
-  const signature = reader.rest()
-  const subject = await peerIdOfPreimage(issuer.hash, preimage)
-  const hasSigned = async (message: Uint8Array) => {
-    const verifier = await compactVerifier(issuer, subject, preimage)
-    const isValid = await verifier?.verify(CONTEXTS.pass, message, signature)
-    return isValid === true
-  }
-
-  return { challenge, proofOfWork, subject, hasSigned }
 }
 
 /**
@@ -189,55 +84,110 @@ export async function decidePass(
     return 'malformed'
   }
 
-  const { challenge: bytes, proofOfWork, subject } = request
+  const { challengeBytes, proofOfWork, subject } = request
   const audience = await audienceOf(hash, origin, network)
 
-  // A voucher is a challenge that another peer has paid for, so it needs neither work nor a free
-  // pass. Its MAC covers the peer that it was issued for.
-  const isVoucher = readChallenge(bytes)?.scope === SCOPE.voucher
-  const resource = isVoucher ? await proofOfWorkBinding(hash, audience, subject) : audience
-  const scope = isVoucher ? SCOPE.voucher : SCOPE.pass
-  const challenge = await checkChallenge(hash, ring, bytes, { scope, resource }, nowMs)
+  // A voucher's MAC also covers the peer that it was issued for.
+  const isVoucher = readChallenge(challengeBytes)?.scope === SCOPE.voucher
+  const purpose = isVoucher
+    ? { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, subject) }
+    : { scope: SCOPE.pass, resource: audience }
+
+  const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
   if (typeof challenge === 'string') {
+    // The check has failed, and this is its reason.
     return challenge
   }
 
-  if (challenge.bits < bitsMin && !isVoucher) {
+  // The edge now requires more work than this challenge asks for. `expired` makes the client try
+  // again with a new challenge.
+  const isTooEasy = !isVoucher && challenge.bits < bitsMin
+  if (isTooEasy) {
     return 'expired'
   }
 
   const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
-  if (spent.isSpent(bytes, triesMax)) {
+  if (spent.isSpent(challengeBytes, triesMax)) {
     return 'spent'
   }
 
-  if (challenge.bits > 0) {
+  const requiresWork = challenge.bits > 0
+  if (requiresWork) {
     const binding = await proofOfWorkBinding(hash, audience, subject)
     const hasWorked = await isValidProofOfWork(hash, challenge, binding, proofOfWork)
     if (!hasWorked) {
       return 'wrong-proof-of-work'
     }
   } else if (!isVoucher && !takeFree()) {
+    // The address has used up its free passes, so the client needs a challenge that requires work.
     return 'expired'
   }
 
-  // Others may see a voucher. Attempts are therefore counted per address, and only its owner's
-  // signature uses up the voucher itself.
-  const attempt = isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes
-  if (!spent.take(attempt, nowMs, triesMax)) {
+  // Count the attempt before the expensive signature check. Others may see a voucher and must not
+  // be able to use it up, so attempts with a voucher are counted for each address separately.
+  const attempt = isVoucher ? concat([challengeBytes, utf8(` ${address}`)]) : challengeBytes
+  if (!spent.recordUse(attempt, nowMs, triesMax)) {
     return 'spent'
   }
 
-  const isSigned = await request.hasSigned(concat([bytes, audience, socket ?? NO_SOCKET]))
+  const isSigned = await request.hasSigned(concat([challengeBytes, audience, socket ?? NO_SOCKET]))
   if (!isSigned) {
     return 'wrong-signature'
   }
 
-  if (isVoucher && !spent.take(bytes, nowMs, triesMax)) {
+  // The signature shows that this is the voucher's owner, so now the voucher itself counts as used.
+  if (isVoucher && !spent.recordUse(challengeBytes, nowMs, triesMax)) {
     return 'spent'
   }
 
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
   const pass = await mintPass(hash, ring.current, network, { subject, expiresAtMs })
   return { pass, expiresAtMs, subject }
+}
+
+/**
+ * Resolves to undefined if the request is malformed.
+ *
+ * This is the only place where an Ed25519 signature can earn a pass. That does not weaken
+ * persistent identities: a peer id commits to whether its identity is ephemeral, we check that flag
+ * here, and a pass acts only for its own peer id.
+ */
+async function readPassRequest(
+  issuer: PassIssuer,
+  body: Uint8Array,
+): Promise<PassRequest | undefined> {
+  if (body.length !== PASS_REQUEST_BYTES && body.length !== EPHEMERAL_PASS_REQUEST_BYTES) {
+    return undefined
+  }
+
+  const reader = new Reader(body)
+  const challengeBytes = reader.bytes(CHALLENGE_BYTES)
+  const proofOfWork = reader.bytes(PROOF_OF_WORK_BYTES)
+
+  // A persistent identity sends its whole public key, and signs with ML-DSA.
+  if (body.length === PASS_REQUEST_BYTES) {
+    const publicKey = reader.bytes(SIZES.signaturePublicKey)
+    const signature = reader.rest()
+    const subject = await peerIdOf(issuer.hash, publicKey)
+    const hasSigned = (message: Uint8Array) =>
+      issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
+
+    return { challengeBytes, proofOfWork, subject, hasSigned }
+  }
+
+  // An ephemeral identity sends the preimage of its id, and signs with Ed25519.
+  const preimage = reader.bytes(SIZES.idPreimage)
+  if (!isEphemeral(preimage)) {
+    return undefined
+  }
+
+  const signature = reader.rest()
+  const subject = await peerIdOfPreimage(issuer.hash, preimage)
+  const hasSigned = async (message: Uint8Array) => {
+    const verifier = await compactVerifier(issuer, subject, preimage)
+    const isValid = await verifier?.verify(CONTEXTS.pass, message, signature)
+    return isValid === true
+  }
+
+  return { challengeBytes, proofOfWork, subject, hasSigned }
 }

@@ -1,4 +1,5 @@
-// The request that a client signs to get a pass. pass-issuer.ts verifies it.
+// The request that a client signs to get a pass, which is its ticket for the edge. pass-issuer.ts
+// verifies it. The layout depends on the kind of identity, and the numbers are lengths in bytes.
 //
 //   persistent  challenge 32 ‖ proof of work 64 ‖ public key 1985 ‖ signature 3309 = 5390 bytes
 //   ephemeral   challenge 32 ‖ proof of work 64 ‖ preimage 65 ‖ compact signature 64 = 225 bytes
@@ -11,8 +12,8 @@
 // upgrade request. In an upgrade request, `socket` names the room and the session, so the request
 // cannot be replayed elsewhere. In a POST body, `socket` is empty.
 //
-// The audience is signed so that a malicious edge cannot forward another edge's challenge to its
-// own clients and use their signatures there.
+// The *audience* is a hash of the edge's origin and the network. It is signed so that a malicious
+// edge cannot forward another edge's challenge to its own clients and use their signatures there.
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
@@ -42,9 +43,9 @@ export function makeClientChallenge(
   const writer = new Writer(CHALLENGE_BYTES)
     .u32(timeS)
     .u8(CLIENT_SCOPE)
-    .u8(0)
+    .u8(0) // bits of work
     .u8(PROOF_OF_WORK_PUZZLES)
-    .u8(0)
+    .u8(0) // reserved
 
   const bytes = writer.bytes(random(CHALLENGE_BYTES - writer.length)).done()
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }

@@ -84,6 +84,7 @@ export async function checkPass(
     return 'expired'
   }
 
+  // After the secret has been rotated, a pass may carry a MAC under either the new or the old key.
   const claims = bytes.subarray(0, CLAIMS_BYTES)
   for (const keys of acceptedKeys(ring)) {
     const expectedMac = await mac(hash, keys.pass, claims)

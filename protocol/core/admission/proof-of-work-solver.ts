@@ -92,6 +92,7 @@ export function sha256Block(): Sha256Block {
 export interface NonceSearcher {
   /** Tries the given number of nonces. Returns true once all puzzles are solved. */
   step(tries: number): boolean
+  /** Returns how many puzzles have been solved so far. */
   solved(): number
   /** Returns the proof of work, with zeros for unsolved puzzles. */
   proofOfWork(): Uint8Array<ArrayBuffer>
@@ -116,6 +117,7 @@ export function nonceSearcher(
 
   // Compresses the first block, and leaves the constant part of the second block in `w`.
   const beginPuzzle = () => {
+    // The first block is the challenge, the puzzle's index, and all but one byte of the binding.
     const block = new Uint8Array(64)
     block.set(challenge)
     block[32] = solved

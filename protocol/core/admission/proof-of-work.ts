@@ -42,7 +42,7 @@ export class PassLoad {
   #weight = 0
   #atMs = 0
 
-  note(nowMs: number): void {
+  recordPass(nowMs: number): void {
     this.#weight = this.#weightAt(nowMs) + 1
     this.#atMs = Math.max(this.#atMs, nowMs)
   }

@@ -11,10 +11,10 @@ export interface Codec<Value> {
 }
 
 /** The type of the values that a codec reads and writes. */
-export type Infer<Of> = Of extends { read(from: Reader): infer Value } ? Value : never
+export type Infer<Shape> = Shape extends { read(from: Reader): infer Value } ? Value : never
 
 export type Fields = Readonly<Record<string, Codec<unknown>>>
-export type RecordOf<Of> = { readonly [Name in keyof Of]: Infer<Of[Name]> }
+export type RecordOf<Shape> = { readonly [Name in keyof Shape]: Infer<Shape[Name]> }
 
 export function encode<Value>(
   codec: Codec<Value>,
@@ -161,6 +161,7 @@ export function extensible<Value>(codec: Codec<Value>): Codec<Value> {
 
 interface ListOptions {
   readonly max?: number
+  /** The codec for the number of items. */
   readonly count?: Unsigned
 }
 
@@ -186,6 +187,7 @@ export function list<Item>(
       const length = count?.read(from)
       const items: Item[] = []
 
+      // A list without a count ends where the input does.
       while (length === undefined ? from.remaining > 0 : items.length < length) {
         if (items.length >= max) {
           badValue()
@@ -199,7 +201,7 @@ export function list<Item>(
 }
 
 /** Encodes an object as its fields, in the order in which they are listed. */
-export function record<Of extends Fields>(fields: Of): Codec<RecordOf<Of>> {
+export function record<Shape extends Fields>(fields: Shape): Codec<RecordOf<Shape>> {
   const entries = Object.entries(fields)
   return {
     write: (value, to) => {
@@ -213,16 +215,16 @@ export function record<Of extends Fields>(fields: Of): Codec<RecordOf<Of>> {
         value[name] = codec.read(from)
       }
 
-      return value as RecordOf<Of>
+      return value as RecordOf<Shape>
     },
   }
 }
 
 type Variants = Readonly<Record<string, Fields | Codec<object>>>
-type VariantOf<Of> = Of extends Codec<infer Value> ? Value : RecordOf<Of>
-export type UnionOf<Of> = {
-  [Kind in keyof Of]: { readonly kind: Kind } & VariantOf<Of[Kind]>
-}[keyof Of]
+type VariantOf<Shape> = Shape extends Codec<infer Value> ? Value : RecordOf<Shape>
+export type UnionOf<Shape> = {
+  [Kind in keyof Shape]: { readonly kind: Kind } & VariantOf<Shape[Kind]>
+}[keyof Shape]
 
 interface NumberedVariant {
   readonly kind: string
@@ -246,17 +248,17 @@ export interface UnionOptions<Kind extends PropertyKey> {
  * the name of their type in `kind`. A variant is either a set of fields or a codec. Such a codec
  * must return a new object, because `kind` is added to its result.
  */
-export function union<Of extends Variants>(
-  variants: Of,
-  { numbers, first = 0, length }: UnionOptions<NoInfer<keyof Of>> = {},
-): Codec<UnionOf<Of>> {
+export function union<Shape extends Variants>(
+  variants: Shape,
+  { numbers, first = 0, length }: UnionOptions<NoInfer<keyof Shape>> = {},
+): Codec<UnionOf<Shape>> {
   const byKind = new Map<unknown, NumberedVariant>()
   const byNumber = new Map<number, NumberedVariant>()
 
   for (const [index, [kind, description]] of Object.entries(variants).entries()) {
     const isCodec = typeof description.read === 'function'
     const codec = (isCodec ? description : record(description as Fields)) as Codec<object>
-    const number = numbers?.[kind as keyof Of] ?? first + index
+    const number = numbers?.[kind as keyof Shape] ?? first + index
 
     const variant = { kind, number, body: length ? sized(codec, length) : codec }
     byKind.set(kind, variant)
@@ -277,7 +279,7 @@ export function union<Of extends Variants>(
 
       const value = variant.body.read(from) as { kind: unknown }
       value.kind = variant.kind
-      return value as UnionOf<Of>
+      return value as UnionOf<Shape>
     },
   }
 }

@@ -77,12 +77,12 @@ export function mapped<Raw, Value>(
 }
 
 /** Rejects decoded values that fail the test. Encoding does not run the test. */
-export function checked<Of extends Codec<unknown>>(
-  codec: Of,
-  isValid: (value: Infer<Of>) => boolean,
-): Of {
+export function checked<Inner extends Codec<unknown>>(
+  codec: Inner,
+  isValid: (value: Infer<Inner>) => boolean,
+): Inner {
   const read = (from: Reader) => {
-    const value = codec.read(from) as Infer<Of>
+    const value = codec.read(from) as Infer<Inner>
     return isValid(value) ? value : badValue()
   }
 

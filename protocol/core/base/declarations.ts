@@ -49,6 +49,10 @@ export interface Presence {}
 // biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
 export interface Channels {}
 
+// The types below test for two special cases. `keyof X extends never` is true if the application
+// has declared nothing in `X`. `[Name] extends [never]` is true if the caller has given the
+// message's type itself. The brackets keep TypeScript from distributing over `never`.
+
 /** An object with arbitrary fields. */
 export type Fields = Record<string, unknown>
 

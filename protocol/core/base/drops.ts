@@ -41,6 +41,7 @@ export type DropReason =
   | 'key-unsent' // our key request or our answer did not reach the member
   | 'unwanted' // the sender is blocked, or nobody here wants its message
 
+/** Counts dropped input by reason. */
 export class DropCounts {
   readonly #counts = new Map<string, number>()
 
@@ -50,6 +51,7 @@ export class DropCounts {
     }
   }
 
+  /** Returns how many inputs have been dropped for this reason. */
   of(reason: string): number {
     return this.#counts.get(reason) ?? 0
   }

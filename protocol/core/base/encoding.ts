@@ -34,8 +34,10 @@ for (let value = 0; value < BASE64URL_ALPHABET.length; value++) {
  */
 export function fromBase64url(text: string): Uint8Array | undefined {
   const bytes = new Uint8Array((text.length * 3) >>> 2)
+
+  // Each digit adds six bits to `pending`, and we take a byte out whenever it holds eight or more.
   let pending = 0
-  let bits = 0
+  let pendingBits = 0
   let length = 0
 
   for (let i = 0; i < text.length; i++) {
@@ -45,17 +47,17 @@ export function fromBase64url(text: string): Uint8Array | undefined {
     }
 
     pending = ((pending << 6) | value) & 0xffff
-    bits += 6
+    pendingBits += 6
 
-    if (bits >= 8) {
-      bits -= 8
-      bytes[length++] = (pending >>> bits) & 255
-      pending &= (1 << bits) - 1
+    if (pendingBits >= 8) {
+      pendingBits -= 8
+      bytes[length++] = (pending >>> pendingBits) & 255
+      pending &= (1 << pendingBits) - 1
     }
   }
 
   // An encoder never leaves a whole digit unused, and fills the last one with zeros.
-  const isCanonical = bits !== 6 && pending === 0
+  const isCanonical = pendingBits !== 6 && pending === 0
   return isCanonical ? bytes : undefined
 }
 

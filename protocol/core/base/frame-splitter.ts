@@ -82,9 +82,11 @@ export class FrameSplitter {
     this.#length = this.#frameLength(this.#header.subarray(0, headerBytes))
 
     if (this.#length !== undefined) {
+      // Copy only the header bytes of earlier chunks. `push` appends those of the current one.
       this.#frame = new Uint8Array(Math.min(this.#length, PREALLOCATED_BYTES_MAX))
       this.#frame.set(this.#header.subarray(0, this.#received))
     } else if (headerBytes === this.#header.length) {
+      // Even the longest possible header does not tell us the length.
       throw new WireError('bad-value')
     } else {
       this.#received = headerBytes

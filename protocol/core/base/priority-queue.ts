@@ -34,9 +34,9 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   readonly #totalCost: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
   /**
    * The total cost of the priority that was served last. When an idle priority becomes active, its
-   * total is raised to this level, so that idling gives the priority no advantage.
+   * total is raised to this value, so that idling gives the priority no advantage.
    */
-  #level = 0
+  #lastServedCost = 0
   /**
    * The priority that is served next. The choice is fixed until its item is removed, because that
    * item may be partly sent.
@@ -62,7 +62,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   push(item: T): void {
     const { priority } = item
     if (this.#queues[priority].length === 0) {
-      this.#totalCost[priority] = Math.max(this.#totalCost[priority], this.#level)
+      this.#totalCost[priority] = Math.max(this.#totalCost[priority], this.#lastServedCost)
     }
 
     this.#queues[priority].push(item)
@@ -84,8 +84,9 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].shift()
     this.#next = undefined
 
+    // Charge the priority for this item. Each lower priority costs `ratio` times as much.
     const ratio = this.#settings?.priorityRatio ?? COST.high
-    this.#level = this.#totalCost[priority]
+    this.#lastServedCost = this.#totalCost[priority]
     this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
 
     return item
@@ -98,6 +99,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
       this.#queues[priority].retain(keep)
     }
 
+    // If the item that was to be served next has been removed, we are free to choose again.
     if (this.#next !== undefined && this.#queues[this.#next].at(0) !== first) {
       this.#next = undefined
     }
@@ -118,6 +120,9 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     }
   }
 
+  /**
+   * Returns the non-empty priority with the lowest total cost. A tie goes to the higher priority.
+   */
   #cheapest(): Priority | undefined {
     let cheapest: Priority | undefined
     for (const priority of PRIORITIES) {

@@ -9,6 +9,7 @@ const GAP_MIN = 256
 
 export class Queue<T> {
   #items: (T | undefined)[] = []
+  /** The index of the first item. The slots before it are empty. */
   #head = 0
 
   get length(): number {
@@ -32,7 +33,8 @@ export class Queue<T> {
     this.#items[this.#head] = undefined
     this.#head++
 
-    if (this.#head >= GAP_MIN && this.#head * 2 >= this.#items.length) {
+    const isHalfEmpty = this.#head * 2 >= this.#items.length
+    if (this.#head >= GAP_MIN && isHalfEmpty) {
       this.#items = this.#items.slice(this.#head)
       this.#head = 0
     }

@@ -18,6 +18,7 @@ const CURVE_BYTES = 32
 
 const MLKEM = 'ML-KEM-768'
 
+/** Returns the platform's ML-KEM-768. */
 export function nativeLattice(subtle: Subtle): Lattice {
   // Throws if the platform has no such method.
   const decapsulateBits = subtle.decapsulateBits.bind(subtle)
@@ -38,6 +39,7 @@ export function nativeLattice(subtle: Subtle): Lattice {
   }
 }
 
+/** Returns X-Wing, built from the given ML-KEM and the platform's X25519. */
 export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']): Kem {
   return {
     keyPair: async (seed) => {
@@ -95,6 +97,7 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
           ),
         }
       } catch {
+        // Both algorithms throw if their half of the public key is invalid.
         return undefined
       }
     },

@@ -1,5 +1,6 @@
 // JavaScript implementations of the algorithms that are new to WebCrypto, from the noble libraries.
 // They are loaded only if the platform lacks an algorithm, or by tests that need fixed randomness.
+// *Pure* means written in JavaScript. In X-Wing, the *lattice* is ML-KEM and the *curve* is X25519.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { sha3_256, shake256 } from '@noble/hashes/sha3.js'

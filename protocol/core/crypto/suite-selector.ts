@@ -1,5 +1,5 @@
 // Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the
-// platform supports, and JavaScript for the rest.
+// platform supports, and JavaScript for the rest. These backends are called *native* and *pure*.
 
 import { type Ed25519, nativeEd25519 } from './ed25519.ts'
 import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
@@ -70,6 +70,7 @@ async function chooseEd25519(subtle: Subtle | undefined): Promise<Ed25519> {
   return pureEd25519
 }
 
+/** Chooses the implementation that `create` returns if it passes `probe`, and otherwise `pure`. */
 async function chooseNativeOrPure<Implementation>(
   subtle: Subtle | undefined,
   create: (subtle: Subtle) => Implementation,

@@ -7,8 +7,8 @@ export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 
 /**
- * `mixed` means that X25519 (and ML-KEM, if available) comes from the platform, and the rest runs
- * in JavaScript.
+ * Where an algorithm runs: `native` in WebCrypto, or `pure` in JavaScript. `mixed` means that
+ * X25519 (and ML-KEM, if available) comes from the platform, and the rest runs in JavaScript.
  */
 export type Backend = 'native' | 'mixed' | 'pure'
 
@@ -66,7 +66,7 @@ export interface KemKeyPair {
   decapsulate(ciphertext: Uint8Array): Promise<Uint8Array | undefined>
 }
 
-/** X-Wing. */
+/** X-Wing, the key encapsulation that combines ML-KEM-768 and X25519. */
 export interface Kem {
   keyPair(seed: Uint8Array): Promise<KemKeyPair>
   /** Returns undefined if the public key is invalid, or its curve point is of small order. */

@@ -28,7 +28,9 @@ export type Supports = (operation: string, algorithm: string | object) => boolea
 
 /** Returns false if we can tell without a trial that the platform lacks an algorithm. */
 export function mayBeNative(subtle: Subtle | undefined, supports?: Supports): subtle is Subtle {
-  return subtle?.getPublicKey !== undefined && (supports === undefined || supportsSuite(supports))
+  // `getPublicKey` belongs to the same extension of WebCrypto as the post-quantum algorithms.
+  const hasModernApi = subtle?.getPublicKey !== undefined
+  return hasModernApi && (supports === undefined || supportsSuite(supports))
 }
 
 /**
@@ -74,8 +76,8 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
   const importKey = hmacImport(subtle)
 
   return (key) => {
-    const name = toMapKey(key)
-    const cached = cache.get(name)
+    const cacheKey = toMapKey(key)
+    const cached = cache.get(cacheKey)
     if (cached !== undefined) {
       return cached
     }
@@ -83,7 +85,7 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
     // Cache the key rather than its promise. In a Worker, a promise created by one request may
     // never resolve for another.
     return importKey(key).then((imported) => {
-      cache.set(name, imported)
+      cache.set(cacheKey, imported)
       return imported
     })
   }
@@ -251,6 +253,7 @@ export function nativeMlDsa(subtle: Subtle): MlDsa {
   }
 }
 
+/** Returns the bytes of the public key that belongs to a private key. */
 export async function rawPublicKey(subtle: Subtle, key: object, use: string): Promise<Uint8Array> {
   const publicKey = await subtle.getPublicKey(key, [use])
   return new Uint8Array((await subtle.exportKey('raw-public', publicKey)) as ArrayBuffer)

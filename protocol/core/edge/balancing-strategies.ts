@@ -56,7 +56,8 @@ const UNHEALTHY_COST = 1e9
 
 function leastConnections(random: Random): Strategy {
   // The random fraction breaks ties.
-  return (targets) => indexOfMin(targets, ({ inFlight, weight }) => (inFlight + random()) / weight)
+  return (targets) =>
+    cheapestHealthy(targets, ({ inFlight, weight }) => (inFlight + random()) / weight)
 }
 
 /** Smoothed, so that a target with a high weight is not chosen several times in a row. */
@@ -71,7 +72,7 @@ function roundRobin(): Strategy {
   return (targets) => {
     credits = new Map(targets.map((target) => [target.id, credit(target) + earnings(target)]))
 
-    const index = indexOfMin(targets, (target) => -credit(target))
+    const index = cheapestHealthy(targets, (target) => -credit(target))
     const chosen = targets[index] as Target
     credits.set(chosen.id, credit(chosen) - sum(targets.map(earnings)))
 
@@ -89,7 +90,7 @@ function geographic(targets: readonly Target[], caller: Caller): number {
   const relativeLoad = ({ inFlight, weight }: Target) => inFlight / weight
   const maxLoad = Math.max(...targets.map(relativeLoad))
 
-  return indexOfMin(targets, (target) => {
+  return cheapestHealthy(targets, (target) => {
     const miles =
       caller.region && target.region ? milesBetween(caller.region, target.region) : UNKNOWN_MILES
     return miles + (LOAD_MILES_MAX * relativeLoad(target)) / (maxLoad + 1)
@@ -101,7 +102,7 @@ function consistentHash(targets: readonly Target[], { key }: Caller): number {
   const requests = 1 + sum(targets.map(({ inFlight }) => inFlight))
   const weights = sum(targets.map(({ weight }) => weight))
 
-  return indexOfMin(targets, ({ id, weight, inFlight }) => {
+  return cheapestHealthy(targets, ({ id, weight, inFlight }) => {
     const loadMax = Math.ceil((BOUNDED_LOAD * requests * weight) / weights)
     const isFull = inFlight + 1 > loadMax
 
@@ -111,8 +112,11 @@ function consistentHash(targets: readonly Target[], { key }: Caller): number {
   })
 }
 
-/** Returns the index of the cheapest healthy target. */
-export function indexOfMin(targets: readonly Target[], cost: (target: Target) => number): number {
+/** Returns the index of the cheapest healthy target, or of the cheapest one if none is healthy. */
+export function cheapestHealthy(
+  targets: readonly Target[],
+  cost: (target: Target) => number,
+): number {
   const costs = targets.map((target) => cost(target) + (target.isHealthy ? 0 : UNHEALTHY_COST))
   return costs.indexOf(Math.min(...costs))
 }

@@ -29,6 +29,7 @@ export interface Relay {
 
 /** What a client needs to choose paths. Prices are in cents per GB. */
 export interface PathInfo {
+  /** The highest price that a client should choose to pay for a path. */
   readonly centsMax: number
   readonly turnCents: number
   /**
@@ -42,6 +43,7 @@ export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents
 
 /** Present if the edge collects statistics about direct connection attempts. */
 export interface AttemptInfo {
+  /** The caller's internet provider, signed by the edge. Reports of attempts must include it. */
   readonly ticket: string
   /**
    * The kinds of connection attempt that have rarely succeeded for the caller's internet provider.
@@ -71,6 +73,7 @@ export interface TurnCredentials {
   readonly lifetimeMs: number | null
 }
 
+/** Returns the limits that the edge announces to its clients. */
 export function bootstrapLimits(
   config: RoomConfig,
   wire: { messageBytesMax: number; metadataBytesMax: number },

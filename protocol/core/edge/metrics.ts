@@ -13,6 +13,7 @@ export type Metrics = Record<string, number>
 
 export const METRICS_SERVICE = 'metrics'
 
+/** A *source* is a Durable Object that reports metrics about itself. */
 export type SourceKind = 'room' | 'mailbox' | 'shard' | 'topic'
 
 /**

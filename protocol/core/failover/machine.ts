@@ -16,7 +16,9 @@
 import { backoffMs } from '../base/backoff.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
-import { EDGE_RETURN_MS } from './limits.ts'
+import { type EdgeHealth, isPreferred, isUsable, isWithdrawn, untriedEdge } from './edge-health.ts'
+import { EDGE_RETURN_MS, EDGE_STEADY_MS } from './limits.ts'
+import type { EdgeState, FailoverConfig, FailoverEffect, FailoverInput } from './types.ts'
 
 /**
  * Number of consecutive failures after which an edge counts as failed. One failure could be a lost
@@ -36,7 +38,6 @@ export const EDGE_PAUSE_MAX_MS = 20_000
  * at least `EDGE_STEADY_MS`.
  */
 const EDGE_SUCCESSES = 3
-export const EDGE_STEADY_MS = 5_000
 const RECOVERY_TEST_MS = EDGE_STEADY_MS / (EDGE_SUCCESSES - 1)
 /**
  * An edge that fails again within this time after the client's return must stay healthy four times
@@ -53,93 +54,7 @@ const EDGE_STEADY_MAX_MS = 600_000
  */
 export const EDGE_RETURN_SPREAD_MS = 10_000
 
-/**
- * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A
- * `failed` edge that answers again is `recovering` until it has been stable for long enough.
- */
-export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
-
-export type FailoverInput =
-  /** The result of the health check that a `test` effect requested. */
-  | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
-  /** The edge accepted a socket, dropped one that it had accepted, or failed to accept one. */
-  | { readonly kind: 'accepted' | 'lost' | 'refused'; readonly edge: number }
-  /** The edge stopped answering a socket's pings, or has asked its clients to leave. */
-  | { readonly kind: 'silent' | 'drained'; readonly edge: number }
-  /** The device's network has changed, so what we know about the edges may be out of date. */
-  | { readonly kind: 'networkChanged' }
-  /**
-   * Adds a discovered edge, or changes the rank of an existing one. A new edge either takes a new
-   * index or replaces an edge that is not in use. The edge with the lowest rank is tried first, and
-   * an edge with the rank NEVER is not tried at all.
-   */
-  | {
-      readonly kind: 'discovered'
-      readonly edge: number
-      readonly rank: number
-      readonly isNew: boolean
-    }
-  | { readonly kind: 'wake' }
-
 type InputOfKind<Kind> = Extract<FailoverInput, { kind: Kind }>
-
-export type FailoverEffect =
-  /** Check whether the edge answers, and report the result as `tested`. */
-  | { readonly kind: 'test'; readonly edge: number }
-  /** Move all connections to this edge. */
-  | { readonly kind: 'use'; readonly edge: number }
-
-export interface FailoverConfig {
-  /**
-   * For each edge, true if the application did not list it. Such edges are used only when no other
-   * works.
-   */
-  readonly discovered: readonly boolean[]
-  readonly random: Random
-  /**
-   * An offset derived from the network's name, so that the clients of different networks return to
-   * a recovered edge at different times.
-   */
-  readonly phaseMs: number
-  /**
-   * Provides the wall clock, which lets peers that share a room return to an edge at the same time.
-   */
-  readonly dateOf?: DateOf
-}
-
-interface EdgeHealth {
-  readonly discovered: boolean
-  /** The order of preference. Discovered and listed edges are ranked separately. */
-  rank: number
-  state: EdgeState
-  /** True if the edge has answered a test or accepted a socket since this client started. */
-  hasEverResponded: boolean
-  /** The number of unanswered tests since the last success. */
-  failedTests: number
-  /** The number of refused sockets since the edge last accepted one. */
-  refusals: number
-  refusedAtMs: number
-  /**
-   * When a socket last ended because its pings were unanswered. NEVER if the edge has answered
-   * since.
-   */
-  silentAtMs: number
-  answeredAtMs: number
-  /** The number of consecutive successful tests since `recoveringSinceMs`. */
-  passedTests: number
-  recoveringSinceMs: number
-  isTesting: boolean
-  /** When the next test is due, or NEVER. */
-  testAtMs: number
-  /** How often the pause between the tests of a failed edge has doubled. */
-  backoffStep: number
-  /** How long the edge must be healthy before the client returns. */
-  steadyMs: number
-  /** When the client will return to this edge, or NEVER. */
-  returnAtMs: number
-  /** When the client last returned to this edge, unless the edge has failed since. */
-  returnedAtMs: number | undefined
-}
 
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
@@ -150,7 +65,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #effects: FailoverEffect[] = []
 
   constructor({ discovered, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
-    this.#edges = discovered.map((discovered, rank) => untriedEdge(discovered, rank))
+    this.#edges = discovered.map((isDiscovered, rank) => untriedEdge({ isDiscovered, rank }))
     this.#random = random
     this.#phaseMs = phaseMs
     this.#dateOf = dateOf
@@ -169,7 +84,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const order = [this.#current]
 
     for (const [index, edge] of this.#edges.entries()) {
-      if (index !== this.#current && isUsable(edge) && !edge.discovered) {
+      if (index !== this.#current && isUsable(edge) && !edge.isDiscovered) {
         order.push(index)
       }
     }
@@ -193,7 +108,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #dispatch(input: FailoverInput, nowMs: number): void {
     switch (input.kind) {
       case 'tested':
-        return this.#onTested(input, nowMs)
+        return this.#onTested(input.edge, input, nowMs)
       case 'accepted':
         return this.#onSocketAccepted(this.#edge(input.edge))
       case 'refused':
@@ -207,7 +122,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       case 'networkChanged':
         return this.#onNetworkChanged(nowMs)
       case 'discovered':
-        return this.#onDiscovered(input, nowMs)
+        return this.#onDiscovered(input.edge, input, nowMs)
       case 'wake':
         return this.#returnIfDue(nowMs)
     }
@@ -240,7 +155,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     this.#suspect(this.#current, nowMs)
   }
 
-  #onDiscovered({ edge: index, rank, isNew }: InputOfKind<'discovered'>, nowMs: number): void {
+  #onDiscovered(index: number, { rank, isNew }: InputOfKind<'discovered'>, nowMs: number): void {
     if (!isNew) {
       this.#edge(index).rank = rank
       return
@@ -250,17 +165,18 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       throw new RangeError(`cannot add a discovered edge at index ${index}`)
     }
 
-    const edge = untriedEdge(true, rank)
+    const edge = untriedEdge({ isDiscovered: true, rank })
     this.#edges[index] = edge
 
-    // If no other edge works, we use this one as soon as it answers.
+    // If no other edge works, we use this one as soon as it answers. Marking it as failed achieves
+    // that, because `#continueRecovery` then handles its first answer.
     if (!isUsable(this.#currentEdge)) {
       edge.state = 'failed'
       edge.testAtMs = nowMs
     }
   }
 
-  #onTested({ edge: index, answered }: InputOfKind<'tested'>, nowMs: number): void {
+  #onTested(index: number, { answered }: InputOfKind<'tested'>, nowMs: number): void {
     const edge = this.#edge(index)
     edge.isTesting = false
 
@@ -296,6 +212,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.passedTests++
     edge.testAtMs = nowMs + RECOVERY_TEST_MS * (1 + this.#random() / 4)
 
+    // If the current edge does not work, any edge that answers is better (invariant 3).
     if (!isUsable(this.#currentEdge)) {
       return this.#use(index, nowMs)
     }
@@ -306,11 +223,13 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       return
     }
 
+    // The edge has recovered. If we prefer it, we schedule our return and keep testing until then.
+    const isReturnScheduled = edge.returnAtMs !== NEVER
     if (!this.#isPreferredToCurrent(index)) {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
       edge.backoffStep = 0
-    } else if (edge.returnAtMs === NEVER) {
+    } else if (!isReturnScheduled) {
       edge.returnAtMs = this.#nextReturnAtMs(nowMs)
     }
   }
@@ -326,7 +245,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
     // A single failed check is also enough if the edge stopped answering pings and another edge has
     // responded since then. That response shows that our own network works.
-    if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs)) {
+    const isOurNetworkUp = this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs)
+    if (isOurNetworkUp) {
       return this.#fail(edge, nowMs)
     }
 
@@ -348,7 +268,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   /** Records a refused socket. Several refusals in quick succession count as a single failure. */
   #onSocketRefused(index: number, nowMs: number): void {
     const edge = this.#edge(index)
-    if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) {
+    const isSameIncident = nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS
+    if (edge.state === 'failed' || isSameIncident) {
       return
     }
 
@@ -402,6 +323,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   // ---- decisions --------------------------------------------------------------------------------
 
+  /** Marks the edge as failed, schedules its next test, and leaves it if it is in use. */
   #fail(edge: EdgeHealth, nowMs: number): void {
     // If the edge failed soon after we returned to it, wait longer before the next return.
     if (edge.returnedAtMs !== undefined) {
@@ -431,7 +353,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
     // No edge works, so test them all and use the first that answers.
     for (const edge of this.#edges) {
-      if (edge !== this.#currentEdge && edge.rank !== NEVER) {
+      if (edge !== this.#currentEdge && !isWithdrawn(edge)) {
         edge.testAtMs = Math.min(edge.testAtMs, nowMs)
       }
     }
@@ -442,7 +364,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     let best: number | undefined
 
     for (const [index, edge] of this.#edges.entries()) {
-      const isCandidate = index !== except && edge.rank !== NEVER && edge.state !== 'failed'
+      const isCandidate = index !== except && !isWithdrawn(edge) && edge.state !== 'failed'
       if (isCandidate && (best === undefined || isPreferred(edge, this.#edge(best)))) {
         best = index
       }
@@ -460,12 +382,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return delayMs * (0.5 + this.#random() / 2)
   }
 
+  /** Makes this edge the current one. */
   #use(index: number, nowMs: number): void {
     const edge = this.#edge(index)
     edge.returnAtMs = NEVER
     edge.backoffStep = 0
 
-    if (edge.discovered && edge.state === 'untried') {
+    // We were not allowed to test a discovered edge earlier (invariant 4), so we do it now.
+    if (edge.isDiscovered && edge.state === 'untried') {
       edge.testAtMs = nowMs
     }
 
@@ -491,6 +415,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return nowMs - intoPeriodMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
   }
 
+  /**
+   * Returns to a recovered edge at the scheduled time, unless we have since moved to a better one.
+   */
   #returnIfDue(nowMs: number): void {
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.returnAtMs > nowMs) {
@@ -508,7 +435,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #startDueTests(nowMs: number): void {
-    const hasListedEdge = this.#edges.some((edge) => !edge.discovered && edge.state !== 'failed')
+    const hasWorkingListedEdge = this.#edges.some(
+      (edge) => !edge.isDiscovered && edge.state !== 'failed',
+    )
 
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.testAtMs > nowMs) {
@@ -518,7 +447,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.testAtMs = NEVER
 
       // A test reveals our IP address to the edge (invariant 4).
-      const mustNotContact = edge.discovered && index !== this.#current && hasListedEdge
+      const mustNotContact = edge.isDiscovered && index !== this.#current && hasWorkingListedEdge
       if (edge.isTesting || mustNotContact) {
         continue
       }
@@ -527,35 +456,4 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       this.#effects.push({ kind: 'test', edge: index })
     }
   }
-}
-
-function untriedEdge(discovered: boolean, rank: number): EdgeHealth {
-  return {
-    discovered,
-    rank,
-    state: 'untried',
-    hasEverResponded: false,
-    failedTests: 0,
-    refusals: 0,
-    refusedAtMs: Number.NEGATIVE_INFINITY,
-    silentAtMs: NEVER,
-    answeredAtMs: Number.NEGATIVE_INFINITY,
-    passedTests: 0,
-    recoveringSinceMs: 0,
-    isTesting: false,
-    testAtMs: NEVER,
-    backoffStep: 0,
-    steadyMs: EDGE_STEADY_MS,
-    returnedAtMs: undefined,
-    returnAtMs: NEVER,
-  }
-}
-
-/** Any listed edge is preferred to a discovered one. Among their own kind, the lower rank wins. */
-function isPreferred(edge: EdgeHealth, other: EdgeHealth): boolean {
-  return edge.discovered === other.discovered ? edge.rank < other.rank : other.discovered
-}
-
-function isUsable({ state }: EdgeHealth): boolean {
-  return state === 'healthy' || state === 'suspect' || state === 'untried'
 }

@@ -1,5 +1,6 @@
-// Verifies the signatures that a peer makes with `signCompact`. They need only the 65-byte preimage
-// of its id, and not its whole public key. See crypto/identity-keys.ts for the format.
+// Verifies the Ed25519 signatures that a peer makes with `signCompact`. They need only the
+// *preimage*, which is the 65 bytes that the peer's id is hashed from, and not its whole public
+// key. See crypto/identity-keys.ts for the format.
 
 import { equalBytes } from '../base/bytes.ts'
 import { compactSignedBytes, KEY_HEADER_BYTES } from '../crypto/identity-keys.ts'
@@ -31,6 +32,7 @@ export async function compactVerifier(
     return undefined
   }
 
+  // The Ed25519 key follows the byte that holds the kind of identity.
   const publicKey = preimageCopy.slice(1, KEY_HEADER_BYTES)
   return {
     async verify(context, message, signature) {

@@ -53,6 +53,7 @@ function toBase32(bytes: Uint8Array): string {
   let pending = 0
 
   for (let index = 0; index < bytes.length; index++) {
+    // Add eight bits to `pending`, and take a character out for every five that it holds.
     pending = (pending << 8) | (bytes[index] as number)
     bits += 8
 

@@ -2,6 +2,9 @@
 // Rooms, mailboxes and other features all use it, and each owner handles the frames on its socket
 // itself.
 //
+// A *pass* is the short-lived ticket that the edge requires for a socket. A *refusal* is the edge's
+// reason for closing a socket, which it sends as the close code.
+//
 // Only the newest socket counts, and events from older ones are ignored. Whatever the edge has
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
@@ -21,28 +24,17 @@ import {
 import {
   LATE_ATTEMPT_MS,
   NAVIGATION_WAIT_MS,
-  PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
   RECONNECT_MAX_MS,
 } from './limits.ts'
+import { PingSchedule } from './ping-schedule.ts'
+import type { SocketEnd, SocketInput, SocketOwner, SocketState } from './types.ts'
 
 /**
  * Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow
  * mobile network.
  */
 export const JOIN_TIMEOUT_MS = 10_000
-/**
- * If the edge has been silent for this long after we sent a message, we ping early, so that a
- * sender soon notices a dead edge.
- */
-const UNANSWERED_MS = 1_000
-/**
- * The shorter pong timeout that applies after a network change, or after a direct path has gone
- * silent. It allows for one round trip on a slow mobile network.
- */
-export const PONG_SUSPECT_MS = 1_200
-/** A timer that fires more than this late shows that the event loop was blocked. */
-const LATE_TIMER_MS = 50
 /**
  * The maximum backoff while the other peers are still waiting for this client to reconnect. With a
  * longer backoff, the client would often return too late, although its network had recovered in
@@ -54,9 +46,6 @@ const RECONNECT_EAGER_MAX_MS = 4_000
  * that accepts sockets and then drops them.
  */
 const STEADY_MS = 5_000
-/** The bounds of the ping interval that the edge may choose. */
-const KEEP_ALIVE_MIN_MS = 100
-const KEEP_ALIVE_MAX_MS = 60_000
 
 /** Delay before a client retries a request for a new pass from the same room. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
@@ -65,101 +54,6 @@ export const PASS_RENEWAL_RETRY_MS = 60_000
  * up. A few refusals are normal while a new secret propagates through the edge.
  */
 export const PASS_REFUSALS_MAX = 2
-
-export type SocketState =
-  | 'idle'
-  /** Waiting for a pass, which may require a proof of work. */
-  | 'admitting'
-  | 'connecting'
-  /** The edge accepted the socket. */
-  | 'joined'
-  /** Backing off before the next attempt. */
-  | 'waiting'
-  | 'ended'
-
-/** The inputs that all machines with a socket to the edge have in common. */
-export type SocketInput =
-  | { readonly kind: 'start' }
-  /** The pass for the next socket, and the time at which to renew it. */
-  | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /**
-   * No pass could be obtained. If `isPermanent` is set, the machine gives up instead of retrying.
-   */
-  | { readonly kind: 'noPass'; readonly isPermanent: boolean }
-  | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
-  | {
-      readonly kind: 'socketClosed'
-      readonly socket: number
-      readonly code: number
-      /** The name of the refusal, optionally followed by a challenge. */
-      readonly reason?: string
-    }
-  /**
-   * This client has just abandoned another socket to the same object. The abandoned socket's
-   * connection attempt may still reach the edge, which would then close this socket as superseded.
-   */
-  | { readonly kind: 'preceded' }
-  /** The device has changed networks, or has woken from sleep. */
-  | { readonly kind: 'networkChanged' }
-  /** The client has switched to another edge, so this socket must be replaced even if it works. */
-  | { readonly kind: 'moved' }
-  /** Another connection on the same network has gone silent, so this socket may be dead too. */
-  | { readonly kind: 'suspected' }
-
-export type SocketEffect =
-  /**
-   * Obtain a pass, and respond with a `pass` or `noPass` input. The machine applies no timeout to
-   * this step.
-   */
-  | { readonly kind: 'obtainPass' }
-  /**
-   * The edge has refused this pass. If the edge sent a `challenge`, use it to request the next
-   * pass.
-   */
-  | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
-  /** `isLeaving` is false if we are only replacing the socket. */
-  | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
-  | { readonly kind: 'sendText'; readonly socket: number; readonly text: string }
-  /** The socket was lost, and the next attempt is at `retryAtMs`. */
-  | { readonly kind: 'interrupted'; readonly retryAtMs: number }
-
-export type SocketEnd =
-  | 'unreachable'
-  | 'superseded'
-  | 'room-full'
-  | 'version-mismatch'
-  | 'blacklisted'
-  | 'forbidden'
-  | 'not-allowed'
-  | 'identity-replaced'
-  | 'identity-foreign'
-  | 'device-removed'
-  | 'bad-request'
-  | 'too-large'
-  /** The edge issued no pass. */
-  | 'no-pass'
-  /** The edge repeatedly refused our passes. */
-  | 'pass-refused'
-  /** Our pass belongs to another peer. */
-  | 'pass-foreign'
-  | 'pass-malformed'
-
-/** The machine that uses the socket. It passes the effects on to its own host. */
-export interface SocketOwner {
-  do(effect: SocketEffect): void
-  connect(socket: number, pass: string): void
-  /**
-   * Lets the owner replace a ping with another message that the edge answers immediately. Returns
-   * true if the owner did so.
-   */
-  replacePing?(socket: number): boolean
-  /** Requests a new pass over the socket. */
-  wantPass(): void
-  /** Called just before the `interrupted` effect. */
-  interrupted(nowMs: number): void
-  /** Called last, when the machine gives up. */
-  ended(reason: SocketEnd): void
-}
 
 /** Refusals that are permanent, so the machine does not retry. */
 const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
@@ -185,13 +79,16 @@ export class ReconnectingSocket {
   #state: SocketState = 'idle'
   /** The number of the newest socket. */
   #socket = 0
+  /** The pass with which the newest socket was opened. */
   #pass = ''
+  /** The number of retries since the backoff was last reset. */
   #attempts = 0
   /**
    * Until this time, we are within the grace period in which peers wait for us, so we reconnect
    * with a shorter backoff.
    */
   #eagerUntilMs = 0
+  /** The deadline for the first accepted socket. There is none afterwards. */
   #giveUpAtMs = NEVER
   /** When the current attempt times out, or the current backoff ends. */
   #stateEndsAtMs = NEVER
@@ -199,19 +96,7 @@ export class ReconnectingSocket {
   #wasAccepted = false
   #joinedAtMs = 0
 
-  #keepAliveMs = 0
-  #pingAtMs = 0
-  /** When we ping ahead of schedule, because a message of ours has had no response. */
-  #earlyPingAtMs = NEVER
-  /** Until this time, a large message occupies the connection. */
-  #busyUntilMs = 0
-  #pongDeadlineMs = NEVER
-  /**
-   * The latest pong deadline that resulted from an extension. Such a deadline is not extended
-   * again.
-   */
-  #extendedToMs = 0
-
+  readonly #pings = new PingSchedule()
   #renewPassAtMs = NEVER
   /**
    * The number of consecutive refused passes. The count is reset when an attempt fails for another
@@ -249,12 +134,7 @@ export class ReconnectingSocket {
   /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
     if (this.#state === 'joined') {
-      return Math.min(
-        this.#pingAtMs,
-        this.#earlyPingAtMs,
-        this.#pongDeadlineMs,
-        this.#renewPassAtMs,
-      )
+      return Math.min(this.#pings.wakeAtMs, this.#renewPassAtMs)
     }
 
     return Math.min(this.#stateEndsAtMs, this.#giveUpAtMs)
@@ -291,7 +171,7 @@ export class ReconnectingSocket {
         return
 
       case 'socketClosed':
-        return this.#closed(input.socket, input.code, nowMs, input.reason)
+        return this.#onClosed(input.socket, input.code, nowMs, input.reason)
 
       case 'networkChanged':
         // The new network may work, so there is no reason to finish the backoff.
@@ -313,8 +193,7 @@ export class ReconnectingSocket {
   received(socket: number): boolean {
     // Any message proves that the socket is alive.
     if (socket === this.#socket) {
-      this.#pongDeadlineMs = NEVER
-      this.#earlyPingAtMs = NEVER
+      this.#pings.onReceived()
     }
 
     return this.#isCurrent(socket)
@@ -325,8 +204,7 @@ export class ReconnectingSocket {
    * connection until `doneAtMs`, and a pong cannot overtake it.
    */
   sent(doneAtMs: number): void {
-    this.#busyUntilMs = Math.max(this.#busyUntilMs, doneAtMs)
-    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + UNANSWERED_MS)
+    this.#pings.onSent(doneAtMs)
   }
 
   /**
@@ -334,7 +212,7 @@ export class ReconnectingSocket {
    * sending the ping early, together with other frames.
    */
   isPingNear(nowMs: number): boolean {
-    return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
+    return this.#pings.isPingNear(nowMs)
   }
 
   /**
@@ -342,11 +220,7 @@ export class ReconnectingSocket {
    * ping.
    */
   pinged(nowMs: number): void {
-    this.#pingAtMs = nowMs + this.#keepAliveMs
-    this.#earlyPingAtMs = NEVER
-
-    const pingLeavesAtMs = Math.max(nowMs, this.#busyUntilMs)
-    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, pingLeavesAtMs + PONG_TIMEOUT_MS)
+    this.#pings.onPinged(nowMs)
   }
 
   /**
@@ -355,14 +229,10 @@ export class ReconnectingSocket {
    */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
-    this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
     this.#wasAccepted = true
     this.#joinedAtMs = nowMs
 
-    // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
-    // once.
-    this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
-    this.#pongDeadlineMs = NEVER
+    this.#pings.start(keepAliveMs, this.#random, nowMs)
     this.#giveUpAtMs = NEVER
     this.#passRefusals = 0
     this.#expiredTokens = 0
@@ -393,6 +263,7 @@ export class ReconnectingSocket {
   renew(nowMs: number, { isLeaving = false } = {}): void {
     this.#passRefusals = 0
 
+    // The request that we abandon here may still reach the edge.
     if (this.#state === 'connecting') {
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     }
@@ -445,7 +316,8 @@ export class ReconnectingSocket {
     }
   }
 
-  #closed(socket: number, code: number, nowMs: number, reason = ''): void {
+  /** Decides from the close code whether to give up, to obtain a new pass, or just to retry. */
+  #onClosed(socket: number, code: number, nowMs: number, reason = ''): void {
     if (!this.#isCurrent(socket)) {
       return
     }
@@ -456,6 +328,8 @@ export class ReconnectingSocket {
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     }
 
+    // `superseded` usually means that this session has connected elsewhere. But it may have been
+    // our own abandoned attempt that arrived late, and then we should reconnect.
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
 
     // Others may have taken our place while we were disconnected, so we wait for a free one.
@@ -475,17 +349,18 @@ export class ReconnectingSocket {
 
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       const [, challenge] = reason.split(' ')
-      return this.#passRefused(challenge, nowMs)
+      return this.#onPassRefused(challenge, nowMs)
     }
 
     this.#passRefusals = 0
 
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
-    // browser did.
-    this.#scheduleRetry(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
+    // browser did, probably because the page is navigating away. We give it time to do so.
+    const mayBeNavigating = code === CLOSE_NORMAL
+    this.#scheduleRetry(nowMs, mayBeNavigating ? NAVIGATION_WAIT_MS : 0)
   }
 
-  #passRefused(challenge: string | undefined, nowMs: number): void {
+  #onPassRefused(challenge: string | undefined, nowMs: number): void {
     this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge })
     this.#passRefusals++
 
@@ -509,10 +384,12 @@ export class ReconnectingSocket {
       return this.#end('unreachable')
     }
 
-    if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) {
+    const wasSteady = this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS
+    if (wasSteady) {
       this.#attempts = 0
     }
 
+    // The first retry begins the grace period, in which the other peers still wait for us.
     if (this.#attempts === 0) {
       this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
     }
@@ -530,19 +407,12 @@ export class ReconnectingSocket {
   // ---- keeping the socket alive -----------------------------------------------------------------
 
   #keepAlive(nowMs: number): void {
-    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this
-    // timer, so we extend the deadline once.
-    const isTimerLate = nowMs - this.#pongDeadlineMs > LATE_TIMER_MS
-    if (isTimerLate && this.#pongDeadlineMs !== this.#extendedToMs) {
-      this.#pongDeadlineMs = nowMs + PONG_SUSPECT_MS
-      this.#extendedToMs = this.#pongDeadlineMs
-    }
-
-    if (nowMs >= this.#pongDeadlineMs) {
+    this.#pings.extendIfTimerIsLate(nowMs)
+    if (this.#pings.isPongOverdue(nowMs)) {
       return this.renew(nowMs)
     }
 
-    if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) {
+    if (this.#pings.isPingDue(nowMs)) {
       this.#ping(nowMs)
     }
 
@@ -558,11 +428,11 @@ export class ReconnectingSocket {
       return
     }
 
-    if (this.#pongDeadlineMs === NEVER) {
+    if (!this.#pings.isAwaitingPong) {
       this.#ping(nowMs)
     }
 
-    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SUSPECT_MS)
+    this.#pings.shortenDeadline(nowMs)
   }
 
   #ping(nowMs: number): void {

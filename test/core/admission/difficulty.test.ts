@@ -4,12 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { CHALLENGE_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
+import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
   CHALLENGE_TRIES_MAX,
   ReplayCache,
   SPENT_REMEMBERED_MAX,
-} from '../../../protocol/core/admission/pass-issuer.ts'
-import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
+} from '../../../protocol/core/admission/replay-cache.ts'
 
 describe('the proof-of-work difficulty', () => {
   it.each([
@@ -44,7 +44,7 @@ describe('the load estimate', () => {
   it('tracks the rate at which passes are issued, and decays when no more are issued', () => {
     const load = new PassLoad()
     for (let ms = 0; ms < 120_000; ms += 10) {
-      load.note(ms)
+      load.recordPass(ms)
     }
 
     expect(load.perSecond(120_000)).toBeGreaterThan(95)
@@ -55,8 +55,8 @@ describe('the load estimate', () => {
 
   it('does not change when the clock is set back', () => {
     const load = new PassLoad()
-    load.note(50_000)
-    load.note(40_000)
+    load.recordPass(50_000)
+    load.recordPass(40_000)
     expect(load.perSecond(40_000)).toBe(load.perSecond(50_000))
   })
 })
@@ -69,12 +69,12 @@ describe('the replay cache', () => {
     const spent = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       expect(spent.isSpent(challenge(1))).toBe(false)
-      expect(spent.take(challenge(1), 1_000)).toBe(true)
+      expect(spent.recordUse(challenge(1), 1_000)).toBe(true)
     }
 
-    expect(spent.take(challenge(1), 1_000)).toBe(false)
-    spent.take(challenge(2), 1_000 + CHALLENGE_LIFETIME_MS)
-    spent.take(challenge(3), 1_001 + CHALLENGE_LIFETIME_MS)
+    expect(spent.recordUse(challenge(1), 1_000)).toBe(false)
+    spent.recordUse(challenge(2), 1_000 + CHALLENGE_LIFETIME_MS)
+    spent.recordUse(challenge(3), 1_001 + CHALLENGE_LIFETIME_MS)
     expect(spent.isSpent(challenge(1))).toBe(true)
     expect(spent.isSpent(challenge(2))).toBe(false)
   })
@@ -85,18 +85,18 @@ describe('the replay cache', () => {
 
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       for (const spent of [late, full]) {
-        spent.take(challenge(1), 1)
+        spent.recordUse(challenge(1), 1)
       }
     }
 
     for (let turn = 1; turn <= 2; turn++) {
-      late.take(challenge(2), 2 + turn * (CHALLENGE_LIFETIME_MS + 1))
+      late.recordUse(challenge(2), 2 + turn * (CHALLENGE_LIFETIME_MS + 1))
     }
 
     expect(late.isSpent(challenge(1))).toBe(false)
 
     for (let i = 2; i < 2 + 2 * SPENT_REMEMBERED_MAX; i++) {
-      full.take(challenge(i), 1)
+      full.recordUse(challenge(i), 1)
     }
 
     expect(full.isSpent(challenge(1))).toBe(false)

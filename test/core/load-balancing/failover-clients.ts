@@ -2,11 +2,8 @@
 // real failover machine (protocol/core/failover/). Measures how quickly the clients fail over and
 // return, and the peak arrivals per second.
 
-import {
-  type FailoverEffect,
-  type FailoverInput,
-  FailoverMachine,
-} from '../../../protocol/core/failover/machine.ts'
+import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
+import type { FailoverEffect, FailoverInput } from '../../../protocol/core/failover/types.ts'
 import { MachineHost } from '../../sim/machine-host.ts'
 import { Random } from '../../sim/random.ts'
 import { START_TIME_MS, World } from '../../sim/simulator.ts'

@@ -3,10 +3,7 @@
 // other messages.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
-import type {
-  SocketEffect,
-  SocketInput,
-} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 
 export const START_MS = 1_700_000_000_000
 

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   REFUSAL_STANDS_MS,
   REOPEN_BASE_MS,

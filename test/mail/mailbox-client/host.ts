@@ -4,12 +4,12 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
-import {
-  ReconnectingSocket,
-  type SocketEffect,
-  type SocketEnd,
-  type SocketInput,
-} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { ReconnectingSocket } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type {
+  SocketEffect,
+  SocketEnd,
+  SocketInput,
+} from '../../../protocol/core/reconnecting-socket/types.ts'
 import type { HelloFrame } from '../../../protocol/mail/frames.ts'
 import type { Window } from '../../../protocol/mail/mailbox/types.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'

@@ -6,10 +6,8 @@ import {
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import {
-  JOIN_TIMEOUT_MS,
-  PONG_SUSPECT_MS,
-} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { PONG_SUSPECT_MS } from '../../../protocol/core/reconnecting-socket/ping-schedule.ts'
+import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   CLOSE_CODE_BASE,

@@ -2,6 +2,8 @@
 // kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request to the
 // ledger for part of a budget.
 //
+// A *payer* is the account that is charged: an IP address, or a user who has logged in.
+//
 // To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it
 // has drawn but not yet spent. Allowances exist only in memory, and an isolate can end at any time.
 // The allowances of an isolate that ends are wasted, but no budget is ever exceeded. To keep the
@@ -41,6 +43,7 @@ export interface BudgetStatus {
   readonly storedBytes: number
 }
 
+/** The remote interface of `Ledger` (machine.ts), which documents these methods. */
 export interface BudgetService {
   draw(payer: number, cost: Cost, advance: Amount): Draw
   refillReserve(payer: number, refill: Refill): void
@@ -51,7 +54,7 @@ export interface BudgetService {
 
 interface Allowance {
   /** What this isolate has drawn for the payer, but not spent yet. */
-  left: Amount
+  unspent: Amount
   spent: Amount
   /** The ledger's last refusal, which also applies to any payment that lacks at least as much. */
   refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
@@ -144,6 +147,7 @@ export class Budget {
       return paySeparately()
     }
 
+    // Try to pay for all writes at once. If that is refused, a part of them may still fit.
     const total = { ...first, ...costs.reduce(plus, NOTHING) }
     return this.pay(payer, total).then(() => costs.length, paySeparately)
   }
@@ -158,7 +162,7 @@ export class Budget {
     }
 
     const allowance = this.#getAllowance(payer, cost)
-    allowance.left = plus(allowance.left, cost)
+    allowance.unspent = plus(allowance.unspent, cost)
     allowance.spent = minus(allowance.spent, cost)
   }
 
@@ -175,11 +179,16 @@ export class Budget {
     return this.#service.refillReserve(payer, refill)
   }
 
+  /**
+   * Pays from the allowance, and draws whatever is missing from the ledger. Returns undefined if no
+   * draw is needed.
+   */
   #pay(payer: number, cost: Cost): Promise<void> | undefined {
     const allowance = this.#getAllowance(payer, cost)
-    const { left, spent, refusal } = allowance
-    const missing = minus(cost, left)
+    const { unspent, spent, refusal } = allowance
+    const missing = minus(cost, unspent)
 
+    // If the ledger has just refused this amount or a smaller one, there is no point in asking.
     const isRecentlyRefused = refusal !== undefined && refusal.untilMs > this.#nowMs()
     if (isRecentlyRefused && covers(missing, refusal.missing)) {
       throw quotaError(refusal.exhausted)
@@ -187,22 +196,23 @@ export class Budget {
 
     // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend
     // the same allowance in the meantime.
-    allowance.left = minus(left, cost)
+    allowance.unspent = minus(unspent, cost)
     allowance.spent = plus(spent, cost)
 
-    if (covers(left, cost)) {
+    if (covers(unspent, cost)) {
       return undefined
     }
 
-    const advance = minus(targetAllowance(spent), allowance.left)
+    // Ask for the missing amount, plus an advance that tops up the allowance for later writes.
+    const advance = minus(targetAllowance(spent), allowance.unspent)
     return this.#service.draw(payer, { ...cost, ...missing }, advance).then((draw) => {
       if ('advance' in draw) {
-        allowance.left = plus(allowance.left, draw.advance)
+        allowance.unspent = plus(allowance.unspent, draw.advance)
         return
       }
 
       // The ledger has refused, so we undo the deduction.
-      allowance.left = plus(allowance.left, minus(cost, missing))
+      allowance.unspent = plus(allowance.unspent, minus(cost, missing))
       allowance.spent = minus(allowance.spent, cost)
 
       // We do not cache the refusal of a reserve, because that can be refilled at any moment.
@@ -223,7 +233,7 @@ export class Budget {
     }
 
     const key = `${payer}/${retentionDays}`
-    const allowance = isolate.allowances.get(key) ?? { left: NOTHING, spent: NOTHING }
+    const allowance = isolate.allowances.get(key) ?? { unspent: NOTHING, spent: NOTHING }
     isolate.allowances.set(key, allowance)
 
     return allowance

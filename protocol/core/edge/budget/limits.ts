@@ -1,5 +1,8 @@
 // The size of the daily budgets. The defaults fit Cloudflare's Free plan, which allows 100,000
 // written rows a day and 5 GB of storage.
+//
+// A *payer* is the account that is charged for a write: an IP address, or a user who has logged in.
+// The *ledger* (machine.ts) keeps the totals.
 
 import { text } from '../settings/setting-types.ts'
 

@@ -18,8 +18,8 @@
 // thief or strangers could use up the reserves too. The application's server can therefore give a
 // user a *credit*, which is one more reserve. It is drawn last, and counts towards no shared total.
 //
-// The whole state is one small value, so a draw costs one written row. The ledger charges that row
-// to the payer too.
+// A *draw* is a request for part of a budget. The whole state is one small value, so a draw costs
+// one written row. The ledger charges that row to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
 import {
@@ -54,6 +54,7 @@ export interface Cost extends Amount {
 }
 
 export interface LedgerState {
+  /** The current day, counted from 1970 in UTC. */
   day: number
   /** What has been granted today, in total and to each payer. */
   total: Amount
@@ -67,6 +68,7 @@ export interface LedgerState {
   credits: Map<number, Amount>
 }
 
+/** Why a payer's reserve should be reset: the user has revoked access, perhaps after a theft. */
 export interface Refill {
   /** Whether the user's logins have ended, or only tokens, which a thief may be able to renew. */
   readonly cause: 'tokens' | 'logins'
@@ -142,7 +144,7 @@ export class Ledger {
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
    * both. The host must store the state before it reports a grant.
    */
-  draw(account: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
+  draw(account: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
     const payer = account % PAYERS
     const needed = plus(cost, LEDGER_ROW)
@@ -153,6 +155,7 @@ export class Ledger {
         return { exhausted }
       }
 
+      // The write locks someone out, so it may use the reserve. It gets no advance from there.
       const isGranted = this.#drawReserve(payer, needed) || this.#drawCredit(payer, needed)
       if (!isGranted) {
         return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
@@ -162,8 +165,9 @@ export class Ledger {
       return { advance: NOTHING }
     }
 
-    const canAffordAdvance = this.#findExhaustedBudget(payer, plus(needed, wanted)) === undefined
-    const advance = canAffordAdvance ? wanted : NOTHING
+    const canAffordAdvance =
+      this.#findExhaustedBudget(payer, plus(needed, wantedAdvance)) === undefined
+    const advance = canAffordAdvance ? wantedAdvance : NOTHING
     const granted = plus(needed, advance)
 
     const { state } = this
@@ -174,7 +178,7 @@ export class Ledger {
     return { advance }
   }
 
-  /** Returns true if the state has changed. */
+  /** Resets a payer's reserve, or grants a credit. Returns true if the state has changed. */
   refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
     this.#advanceDay(nowMs)
 
@@ -184,11 +188,13 @@ export class Ledger {
     }
 
     const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
-    const earlier = refills.filter(({ cause }) => cause === refill.cause)
+    const sameCause = refills.filter(({ cause }) => cause === refill.cause)
     const isRepeated =
       refill.sparedLoginMs !== undefined &&
-      earlier.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
-    if (used.rows === 0 || isRepeated || earlier.length >= REFILLS_PER_DAY) {
+      sameCause.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
+    const isAlreadyFull = used.rows === 0
+    const hasNoRefillsLeft = sameCause.length >= REFILLS_PER_DAY
+    if (isAlreadyFull || isRepeated || hasNoRefillsLeft) {
       return false
     }
 
@@ -285,6 +291,8 @@ export class Ledger {
 
   /** Returns the fraction of the daily byte budgets that the remaining storage allows. */
   #storageShare(): number {
+    // Today may use what earlier days have left free, plus one day's slice of the storage reserve.
+    // That slice is small enough for the reserve to last until the oldest data expires.
     const earlierBytes = this.storedBytes - this.state.total.bytes
     const freeBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
     const todayBytes = Math.max(0, freeBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
@@ -315,6 +323,7 @@ export class Ledger {
       return usedUp + storageNote
     }
 
+    // The payer is within its usual budget, but that shrinks as the deployment's runs out.
     const shrunkBudget = {
       rows: payerBudget.rows * this.#payerFraction(total.rows / deploymentBudget.rows),
       bytes: payerBudget.bytes * this.#payerFraction(total.bytes / deploymentBudget.bytes),
@@ -328,6 +337,7 @@ export class Ledger {
 
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
   #payerFraction(usedFraction: number): number {
+    // `left` is 1 until `SHRINK_FROM` is reached, and then falls to 0.
     const left = Math.min(1, Math.max(0, 1 - usedFraction) / (1 - SHRINK_FROM))
     return Math.max(left ** 2, LIGHT_USE / Math.max(1, this.#scale))
   }

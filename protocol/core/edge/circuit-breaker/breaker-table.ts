@@ -26,9 +26,11 @@ const FAILING_OBJECTS_MAX = 512
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface ObjectCall {
+  /** The name of the object. */
   readonly name: string
-  readonly ofClass: BreakerCall
-  readonly ofObject: BreakerCall | undefined
+  readonly classCall: BreakerCall
+  /** Undefined if the object had no breaker when the call began. */
+  readonly objectCall: BreakerCall | undefined
 }
 
 export type ObjectVerdict =
@@ -48,6 +50,7 @@ export class BreakerTable {
     this.#classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
   }
 
+  /** A call may proceed only if both the object's breaker and the class's breaker let it pass. */
   tryCall(name: string, nowMs: number): ObjectVerdict {
     const objectBreaker = this.#objects.get(name)
     const objectVerdict = objectBreaker?.tryCall(nowMs)
@@ -64,28 +67,34 @@ export class BreakerTable {
       return { ...classVerdict, by: 'class' }
     }
 
-    return { pass: true, call: { name, ofClass: classVerdict.call, ofObject: objectVerdict?.call } }
+    return {
+      pass: true,
+      call: { name, classCall: classVerdict.call, objectCall: objectVerdict?.call },
+    }
   }
 
-  record({ name, ofClass, ofObject }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
+  record({ name, classCall, objectCall }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
     const objectBreaker = this.#objects.get(name)
-    const isBad = this.#classBreaker.isBad(ofClass, outcome, nowMs)
+    const isBad = this.#classBreaker.isBad(classCall, outcome, nowMs)
 
+    // Further failures of an object that is known to be broken say nothing about its class.
     const isKnownToFail = objectBreaker !== undefined && objectBreaker.state !== 'closed'
-    this.#classBreaker.record(ofClass, isBad && isKnownToFail ? 'inconclusive' : outcome, nowMs)
+    const classOutcome = isBad && isKnownToFail ? 'inconclusive' : outcome
+    this.#classBreaker.record(classCall, classOutcome, nowMs)
 
+    // An object gets its own breaker with its first bad call.
     if (objectBreaker === undefined) {
       if (isBad) {
-        this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+        this.#addBreaker(name).recordUntracked(classCall.beganAtMs, outcome, nowMs)
       }
       return
     }
 
-    if (ofObject === undefined) {
+    if (objectCall === undefined) {
       // The object got its breaker after this call had begun.
-      objectBreaker.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+      objectBreaker.recordUntracked(classCall.beganAtMs, outcome, nowMs)
     } else {
-      objectBreaker.record(ofObject, outcome, nowMs)
+      objectBreaker.record(objectCall, outcome, nowMs)
     }
 
     const hasRecovered = objectBreaker.state === 'closed' && objectBreaker.counts(nowMs).bad === 0

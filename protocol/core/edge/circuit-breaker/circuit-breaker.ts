@@ -101,6 +101,7 @@ const sliceAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKE
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
   readonly beganAtMs: number
+  /** Identifies the state that the breaker was in when the call began. */
   readonly epoch: number
 }
 
@@ -129,7 +130,9 @@ export class CircuitBreaker {
   #openUntilMs = 0
   /** How many times the breaker has opened since it was last closed. */
   #openings = 0
+  /** The one call that is in progress while the breaker is half open. */
   #probe: BreakerCall | undefined
+  /** The number of successful probes since the breaker became half open. */
   #successes = 0
 
   /**
@@ -174,6 +177,7 @@ export class CircuitBreaker {
       return { pass: true, call }
     }
 
+    // We are half open, so only one call may be in progress.
     if (this.#probe !== undefined) {
       return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#timeouts.probeMs - nowMs }
     }
@@ -192,6 +196,7 @@ export class CircuitBreaker {
       this.#probe = undefined
     }
 
+    // Unless the breaker is closed, only the result of its probe counts.
     const isRelevant = isProbe || this.#state === 'closed'
     if (!isRelevant || outcome === 'inconclusive') {
       return
@@ -268,6 +273,7 @@ export class CircuitBreaker {
     return calls >= this.#callsMin && bad >= calls * BREAKER.badShare
   }
 
+  /** Treats a probe that has never reported its result as failed. */
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
     if (probe !== undefined && nowMs - probe.beganAtMs >= this.#timeouts.probeMs) {

@@ -5,15 +5,18 @@ import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.
 
 export class BucketTable {
   readonly #sizeMax: number
-  /** Ordered from least to most recently used. */
-  readonly #paidUntilMs = new Map<string, number>()
+  /**
+   * A bucket is stored as the time at which it will be full again. The map is ordered from least to
+   * most recently used.
+   */
+  readonly #fullAtMs = new Map<string, number>()
 
   constructor(sizeMax: number) {
     this.#sizeMax = sizeMax
   }
 
   get size(): number {
-    return this.#paidUntilMs.size
+    return this.#fullAtMs.size
   }
 
   /**
@@ -21,21 +24,21 @@ export class BucketTable {
    * rest for more urgent requests.
    */
   take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
-    const paidUntilMs = this.#paidUntilMs.get(name) ?? FULL
-    const taken = take(paidUntilMs, { perSecond, burst: burst * share }, cost, nowMs)
-    if (!taken.ok) {
-      return taken
+    const fullAtMs = this.#fullAtMs.get(name) ?? FULL
+    const result = take(fullAtMs, { perSecond, burst: burst * share }, cost, nowMs)
+    if (!result.ok) {
+      return result
     }
 
     // Deleting the entry first moves it to the end of the map.
-    this.#paidUntilMs.delete(name)
-    this.#paidUntilMs.set(name, taken.paidUntilMs)
+    this.#fullAtMs.delete(name)
+    this.#fullAtMs.set(name, result.paidUntilMs)
 
-    if (this.#paidUntilMs.size > this.#sizeMax) {
+    if (this.#fullAtMs.size > this.#sizeMax) {
       this.#makeRoom(nowMs)
     }
 
-    return taken
+    return result
   }
 
   /**
@@ -43,20 +46,21 @@ export class BucketTable {
    * available.
    */
   takeOrWaitMs(name: string, rate: Rate, nowMs: number, share = 1): number {
-    const taken = this.take(name, rate, nowMs, share)
-    return taken.ok ? 0 : taken.retryAfterMs
+    const result = this.take(name, rate, nowMs, share)
+    return result.ok ? 0 : result.retryAfterMs
   }
 
   /** Returns the fraction of the burst that has been used, from 0 to 1. */
   used(name: string, { perSecond, burst }: Rate, nowMs: number): number {
-    const untilFullMs = (this.#paidUntilMs.get(name) ?? FULL) - nowMs
-    return Math.min(1, Math.max(0, (untilFullMs / 1_000) * (perSecond / burst)))
+    const untilFullMs = (this.#fullAtMs.get(name) ?? FULL) - nowMs
+    const usedFraction = (untilFullMs / 1_000) * (perSecond / burst)
+    return Math.min(1, Math.max(0, usedFraction))
   }
 
   /** Returns the milliseconds until a token is available, without taking one. */
   waitMs(name: string, rate: Rate, nowMs: number): number {
-    const taken = take(this.#paidUntilMs.get(name) ?? FULL, rate, 1, nowMs)
-    return taken.ok ? 0 : taken.retryAfterMs
+    const result = take(this.#fullAtMs.get(name) ?? FULL, rate, 1, nowMs)
+    return result.ok ? 0 : result.retryAfterMs
   }
 
   /**
@@ -64,15 +68,15 @@ export class BucketTable {
    * the least recently used bucket.
    */
   #makeRoom(nowMs: number): void {
-    for (const [name, paidUntilMs] of this.#paidUntilMs) {
-      if (paidUntilMs <= nowMs) {
-        this.#paidUntilMs.delete(name)
+    for (const [name, fullAtMs] of this.#fullAtMs) {
+      if (fullAtMs <= nowMs) {
+        this.#fullAtMs.delete(name)
       }
     }
 
-    const [oldest] = this.#paidUntilMs.keys()
-    if (oldest !== undefined && this.#paidUntilMs.size > this.#sizeMax) {
-      this.#paidUntilMs.delete(oldest)
+    const [oldest] = this.#fullAtMs.keys()
+    if (oldest !== undefined && this.#fullAtMs.size > this.#sizeMax) {
+      this.#fullAtMs.delete(oldest)
     }
   }
 }

@@ -33,9 +33,9 @@ export function connectionsMax(settings: ProtectionSettings): number {
  * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate
  * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit.
  */
-export function extraWorkBits(used: number): number {
+export function extraWorkBits(usedFraction: number): number {
   // The small margin keeps a rounding error from adding a bit.
-  const eighths = Math.ceil((used - 0.25) * 8 - 1e-9)
+  const eighths = Math.ceil((usedFraction - 0.25) * 8 - 1e-9)
   return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, eighths))
 }
 

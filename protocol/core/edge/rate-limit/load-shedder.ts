@@ -64,13 +64,16 @@ const REPORT_MS = 10_000
 export class LoadShedder {
   readonly #addresses = new BucketTable(RATE_BUCKETS_MAX)
   readonly #peers = new BucketTable(RATE_BUCKETS_MAX)
+  /** The current second, and the number of requests that have arrived in it. */
   #second = 0
   #arrivals = 0
   #floodedUntilMs = 0
   /** The start times of the requests in flight, oldest first. */
   readonly #startTimes: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
+  /** When a request was last refused for each reason. */
   readonly #shedAtMs = new Map<ShedCause, number>()
 
+  /** Records that a request was refused, so that the health check can report it. */
   noteShed(cause: ShedCause, nowMs: number): void {
     this.#shedAtMs.set(cause, nowMs)
   }
@@ -102,6 +105,7 @@ export class LoadShedder {
     return perSecondMax > 0 && nowMs < this.#floodedUntilMs
   }
 
+  /** Admits a request without a pass during a flood, within the limit of its IP address. */
   addressWaitMs(address: string, nowMs: number): number {
     return this.#addresses.takeOrWaitMs(address, ADDRESS_RATE, nowMs)
   }
@@ -129,6 +133,7 @@ export class LoadShedder {
     const isSlowedDown = isSlow && (priority === 'normal' || priority === 'low')
     const hasUsedShare = this.inFlight(priority) >= inFlightMax * guaranteedShare(priority)
 
+    // Even under pressure, a priority is refused only once it has used its guaranteed share.
     if ((isCrowded || isSlowedDown) && hasUsedShare) {
       return RETRY_MS[priority]
     }

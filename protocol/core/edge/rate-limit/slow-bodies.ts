@@ -35,19 +35,20 @@ export class SlowBodies {
 
   /** Counts the body until it is removed or its deadline passes. Returns false if it is refused. */
   add(body: SlowBody, nowMs: number): boolean {
-    let fromAddress = 0
+    let sameAddressCount = 0
     for (const other of this.#bodies) {
       // The runtime may cancel a request without running its cleanup.
       if (other.untilMs <= nowMs) {
         this.#bodies.delete(other)
       } else if (other.address === body.address) {
-        fromAddress++
+        sameAddressCount++
       }
     }
 
     const { size } = this.#bodies
-    const addressMax = size < SLOW_BODIES_MAX / 2 ? SLOW_BODIES_PER_ADDRESS_MAX : FEW_BODIES
-    if (size >= SLOW_BODIES_MAX || fromAddress >= addressMax) {
+    const isHalfFull = size >= SLOW_BODIES_MAX / 2
+    const addressMax = isHalfFull ? FEW_BODIES : SLOW_BODIES_PER_ADDRESS_MAX
+    if (size >= SLOW_BODIES_MAX || sameAddressCount >= addressMax) {
       return false
     }
 

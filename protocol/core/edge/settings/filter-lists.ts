@@ -18,7 +18,8 @@ export interface Allowed {
 export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
   const words = splitAtCommas(text)
   const denied = words.filter((word) => word.startsWith('!'))
-  if (denied.length > 0 && denied.length < words.length) {
+  const isMixed = denied.length > 0 && denied.length < words.length
+  if (isMixed) {
     return undefined
   }
 

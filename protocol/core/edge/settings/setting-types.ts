@@ -216,7 +216,8 @@ export function memoized<Env, Value>(
   let cached: { readonly inputs: readonly unknown[]; readonly value: Value } | undefined
 
   return (env) => {
-    if (cached === undefined || names.some((name, index) => env[name] !== cached?.inputs[index])) {
+    const hasChanged = (name: keyof Env, index: number) => env[name] !== cached?.inputs[index]
+    if (cached === undefined || names.some(hasChanged)) {
       cached = { inputs: names.map((name) => env[name]), value: read(env) }
     }
 

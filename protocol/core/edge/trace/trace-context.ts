@@ -29,6 +29,7 @@ export function parseTraceparent(text: string | null | undefined): TraceContext 
   }
 
   const [, version, traceId = '', spanId = '', flags = '', extraFields] = match
+  // The specification forbids version ff, and ids that consist only of zeros.
   const isValidVersion = version === '00' ? extraFields === undefined : version !== 'ff'
   if (!isValidVersion || ALL_ZEROS.test(traceId) || ALL_ZEROS.test(spanId)) {
     return undefined

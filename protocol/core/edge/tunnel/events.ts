@@ -43,6 +43,7 @@ export const BROKEN = { code: 1006, reason: '' }
 type SocketEvent =
   /** The edge has opened the socket. The client includes this key in every request. */
   | { readonly key: string }
+  /** A message on the socket, in either direction. */
   | { readonly message: string | Uint8Array }
   /** The socket has closed. */
   | { readonly code: number; readonly reason: string }
@@ -65,22 +66,22 @@ function toLine(fields: object): string {
 /** Returns undefined if the line is malformed. */
 export function decodeEvent(line: string): TunnelEvent | undefined {
   const { socket, key, message, bytes, code, reason } = parseJsonFields(line) ?? {}
-  const address = typeof socket === 'number' ? { socket } : {}
+  const socketField = typeof socket === 'number' ? { socket } : {}
 
   if (typeof key === 'string') {
-    return { ...address, key }
+    return { ...socketField, key }
   }
 
   if (typeof message === 'string') {
-    return { ...address, message }
+    return { ...socketField, message }
   }
 
   if (typeof code === 'number' && typeof reason === 'string') {
-    return { ...address, code, reason }
+    return { ...socketField, code, reason }
   }
 
   const decoded = typeof bytes === 'string' ? fromBase64url(bytes) : undefined
-  return decoded === undefined ? undefined : { ...address, message: decoded }
+  return decoded === undefined ? undefined : { ...socketField, message: decoded }
 }
 
 /** Splits text into lines, however it was chunked. */
@@ -94,6 +95,7 @@ export class LineSplitter {
 
   push(text: string): readonly string[] {
     const lines = text.split('\n')
+    // The first piece completes the buffered line, and the last piece begins a new one.
     lines[0] = this.#partialLine + lines[0]
     this.#partialLine = lines.pop() ?? ''
 

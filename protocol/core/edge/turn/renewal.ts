@@ -39,6 +39,7 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
   readonly #options: RenewalOptions
   /** Undefined until the first credentials have arrived. */
   #expiresAtMs: number | undefined
+  /** The earliest time for the next request. It is Infinity if the credentials never expire. */
   #requestAtMs = 0
   #wakeAtMs: number | undefined
   #isRequesting = false
@@ -86,16 +87,18 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
           return []
         }
 
+        // The new network may work, so we restart the backoff and allow a request at once. The
+        // count stays above zero, because the last request has still failed.
         this.#failuresInARow = 1
         this.#requestAtMs = 0
         break
 
       case 'granted':
-        this.#granted(input.lifetimeMs, nowMs)
+        this.#onGranted(input.lifetimeMs, nowMs)
         break
 
       case 'failed':
-        this.#failed(input.retryAfterMs, nowMs)
+        this.#onFailed(input.retryAfterMs, nowMs)
         break
     }
 
@@ -113,7 +116,7 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
     return [{ kind: 'request' }]
   }
 
-  #granted(lifetimeMs: number, nowMs: number): void {
+  #onGranted(lifetimeMs: number, nowMs: number): void {
     const jitter = (this.#options.random() * 2 - 1) * TURN_RENEW_SPREAD
 
     this.#isRequesting = false
@@ -122,7 +125,7 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
     this.#requestAtMs = nowMs + lifetimeMs * (TURN_RENEW_AT + jitter)
   }
 
-  #failed(retryAfterMs: number, nowMs: number): void {
+  #onFailed(retryAfterMs: number, nowMs: number): void {
     const { random } = this.#options
     const delayMs = backoffMs(this.#failuresInARow, RETRY_BASE_MS, RETRY_MAX_MS, random)
 
@@ -131,11 +134,12 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
     this.#requestAtMs = nowMs + Math.max(delayMs, Math.min(retryAfterMs, RETRY_MAX_MS))
   }
 
+  /** Sets the timer for the next request. Without a timer, only `needed` causes one. */
   #schedule(): void {
-    const wasNeeded = this.#expiresAtMs !== undefined || this.#failuresInARow > 0
-    const shouldRenew = wasNeeded && this.#hasConnections && !this.#isRequesting
-    const isPermanent = this.#requestAtMs === Number.POSITIVE_INFINITY
+    const hasRequestedBefore = this.#expiresAtMs !== undefined || this.#failuresInARow > 0
+    const shouldRenew = hasRequestedBefore && this.#hasConnections && !this.#isRequesting
+    const neverExpires = this.#requestAtMs === Number.POSITIVE_INFINITY
 
-    this.#wakeAtMs = shouldRenew && !isPermanent ? this.#requestAtMs : undefined
+    this.#wakeAtMs = shouldRenew && !neverExpires ? this.#requestAtMs : undefined
   }
 }

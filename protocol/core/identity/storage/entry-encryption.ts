@@ -44,6 +44,7 @@ export async function entryEncryption(
   storageKey: Uint8Array,
 ): Promise<EntryEncryption> {
   const { hash, random } = suite
+  // Keys and values are encrypted under separate keys, which both derive from the storage key.
   const importKey = async (label: Uint8Array, algorithm: object, ...usages: string[]) => {
     const bytes = await hash.expand(storageKey, label, SIZES.aeadKey)
     const key = await subtle.importKey('raw', bytes, algorithm, false, usages)
@@ -105,6 +106,7 @@ function keyEncryptor(subtle: Subtle, hmacKey: SubtleKey): EntryEncryption['encr
     return encrypted
   }
 
+  /** The MAC covers the whole path, so equal names in different folders look unrelated. */
   async function encryptSegment(path: string, segment: string): Promise<string> {
     if (NUMBER.test(segment)) {
       return `0${segment.padStart(NUMBER_DIGITS, '0')}`

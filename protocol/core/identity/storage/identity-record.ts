@@ -39,12 +39,16 @@ export interface IdentityMetadata {
   readonly name: string
   /** The identity's peer id, as 32 bytes. */
   readonly id: Uint8Array
+  /** True if the secrets are protected by a passphrase. */
   readonly locked: boolean
 }
 
 const STORE_KEY_BYTES = 32
 const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES + 1
 
+/**
+ * Creates the secrets of an identity on this device. Pass `root` if the identity already exists.
+ */
 export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8Array): Secrets {
   return {
     root: root ?? random(ROOT_SEED_BYTES),
@@ -53,6 +57,7 @@ export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8A
   }
 }
 
+/** Returns the length of an identity's encrypted secrets. */
 export function sealedBytes(locked: boolean): number {
   return SIZES.nonce + SECRETS_BYTES + (locked ? LOCKED_OVERHEAD_BYTES : 0) + SIZES.tag
 }
@@ -83,8 +88,10 @@ export async function sealSecrets(
   return concat([iv, new Uint8Array(sealed)])
 }
 
+/** `locked` means that a passphrase is required, but none was given. */
 export type OpenProblem = 'damaged' | 'locked' | 'wrong-passphrase'
 
+/** Decrypts an identity's secrets, or returns the reason why that is not possible. */
 export async function openSecrets(
   storageCrypto: StorageCrypto,
   deviceKey: SubtleKey,

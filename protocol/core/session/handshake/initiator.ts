@@ -3,7 +3,7 @@
 // it has confirmed that the responder is the intended peer.
 //
 // `h1` to `h4` are the hashes of the transcript after each step. A *box* is a peer's public key and
-// its signature over the transcript, encrypted.
+// its signature over the transcript, encrypted. A *hello* is an M1 together with its secret key.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
@@ -38,12 +38,13 @@ export type InitiatorAnswer =
   | Dropped
 
 type State =
-  | { readonly kind: 'dialled'; readonly secret: SecretKey }
+  | { readonly kind: 'awaitingM2'; readonly secret: SecretKey }
   | { readonly kind: 'established'; readonly m2: Uint8Array; readonly m3: Uint8Array }
   | { readonly kind: 'closed' }
 
 /** An M2 whose box has been decrypted, but whose signature has not been verified yet. */
 interface DecryptedM2 {
+  readonly kind: 'decrypted'
   readonly keys: BoxKeys
   readonly h2: Uint8Array
   readonly auth: Auth
@@ -59,7 +60,7 @@ export class Initiator {
   /** The first message. The host sends it, and repeats it until an answer arrives. */
   readonly m1: Uint8Array
   readonly #suite: Suite
-  /** Excludes the hello, whose key pair must not outlive the state `dialled`. */
+  /** Excludes the hello, whose key pair must not outlive the state `awaitingM2`. */
   readonly #options: Pick<InitiatorOptions, 'identity' | 'peer'>
   readonly #h1: Promise<Uint8Array>
   #state: State
@@ -93,7 +94,7 @@ export class Initiator {
     this.#options = options
     this.m1 = m1
     this.#h1 = h1
-    this.#state = { kind: 'dialled', secret }
+    this.#state = { kind: 'awaitingM2', secret }
   }
 
   /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
@@ -103,18 +104,19 @@ export class Initiator {
       return { kind: 'again', m3: state.m3 }
     }
 
+    // Copy the message, because the caller may reuse its buffer while we await.
     const received = bytes.slice()
     const m2 = readM2(received)
     if (m2 === undefined) {
       return dropped('malformed')
     }
 
-    if (state.kind !== 'dialled') {
+    if (state.kind !== 'awaitingM2') {
       return dropped('unexpected')
     }
 
     const decrypted = await this.#decrypt(m2, state.secret)
-    if ('kind' in decrypted) {
+    if (decrypted.kind === 'drop') {
       return decrypted
     }
 
@@ -148,13 +150,14 @@ export class Initiator {
 
   /** Erases the remaining secrets. */
   close(): void {
-    if (this.#state.kind === 'dialled') {
+    if (this.#state.kind === 'awaitingM2') {
       wipe(this.#state.secret.seed)
     }
 
     this.#state = { kind: 'closed' }
   }
 
+  /** Derives the handshake's keys from M2, and decrypts the responder's box. */
   async #decrypt(m2: M2, secret: SecretKey): Promise<DecryptedM2 | Dropped> {
     const { hash, aead } = this.#suite
     const [sharedSecret, h2] = await Promise.all([
@@ -175,7 +178,7 @@ export class Initiator {
       return dropped('unopened')
     }
 
-    return { keys, h2, auth: readAuth(content) }
+    return { kind: 'decrypted', keys, h2, auth: readAuth(content) }
   }
 
   /** Verifies the responder's signature over the transcript. */
@@ -184,6 +187,7 @@ export class Initiator {
     return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, signed, signature)
   }
 
+  /** Signs the transcript, which by now includes the responder's box. */
   async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {
     const { key } = this.#options.identity
     const h3 = await this.#suite.hash.sha256(h2, m2.box)

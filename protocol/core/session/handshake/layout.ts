@@ -1,5 +1,9 @@
 // The layouts of the handshake messages. Each message has a fixed length and a single valid
 // encoding. Anything else is rejected before any cryptography runs.
+//
+// M1, M2 and M3 are the three messages of a handshake. `join` and `accept` add a further path to
+// its session (path-joiner.ts). A *box* is a peer's encrypted proof of identity. The numbers in
+// comments are lengths in bytes.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'

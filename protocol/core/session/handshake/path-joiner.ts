@@ -2,6 +2,10 @@
 // a MAC over the new channel's binding, and sends that MAC. The initiator assigns even path numbers
 // and the responder odd ones. No number is used twice, so records on different paths never share a
 // key.
+//
+// A *link* is the connection between two peers, and a *path* is one route that it can use, such as
+// a room or a data channel. A *binding* identifies that route (channel-binding.ts). The request is
+// called a *join*, and its answer an *accept*.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
@@ -57,6 +61,7 @@ interface AcceptedJoin {
   /** The encoded binding of the channel on which the join arrived. */
   readonly channel: Uint8Array
   readonly path: number
+  /** The peer's message, and our answer, which we repeat if the same join arrives again. */
   readonly join: Uint8Array
   readonly accept: Uint8Array
 }
@@ -85,7 +90,10 @@ export class PathJoiner {
     this.#nextPath = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
   }
 
-  /** Returns undefined if the link is closed, or has used all its path numbers. */
+  /**
+   * Creates our join for a new path. Returns undefined if the link is closed, or has used all its
+   * path numbers.
+   */
   async start(binding: Binding): Promise<Join | undefined> {
     const path = this.#nextPath
     if (path > PATH_MAX) {
@@ -136,7 +144,9 @@ export class PathJoiner {
 
     const { path } = join
     const joiner = otherRole(this.#role)
-    if (!equalBytes(join.link, this.#linkId) || path % 2 !== ROLE_NUMBER[joiner]) {
+    const isForThisLink = equalBytes(join.link, this.#linkId)
+    const isPeersPathNumber = path % 2 === ROLE_NUMBER[joiner]
+    if (!isForThisLink || !isPeersPathNumber) {
       return dropped('unexpected')
     }
 
@@ -146,6 +156,7 @@ export class PathJoiner {
       return dropped('mac')
     }
 
+    // The peer repeats its join if our answer was lost.
     const previous = this.#lastJoinOn(channel)
     if (previous !== undefined && equalBytes(received, previous.join)) {
       return { kind: 'accepted', accept: previous.accept, path: previous.path, again: true }
@@ -183,6 +194,7 @@ export class PathJoiner {
     return path <= lastPath || this.#accepted.some((join) => join.path === path)
   }
 
+  /** Replaces the channel's last join, and forgets the oldest channels if there are too many. */
   #remember(latest: AcceptedJoin): void {
     const onOtherChannels = this.#accepted.filter(
       (join) => !equalBytes(join.channel, latest.channel),

@@ -85,6 +85,7 @@ export class Responder {
       return dropped('malformed')
     }
 
+    // The initiator repeats M1 if our M2 was lost. It must get the same M2 again.
     if (state.kind === 'answered' && equalBytes(received, state.m1)) {
       return { kind: 'answer', m2: state.m2 }
     }
@@ -98,6 +99,7 @@ export class Responder {
       return dropped('rate-limited')
     }
 
+    // Agree on a shared secret, using the initiator's ephemeral key.
     const [encapsulated, h1] = await Promise.all([
       kem.encapsulate(publicKey),
       hash.sha256(NAME, this.#binding, received),
@@ -106,6 +108,7 @@ export class Responder {
       return dropped('not-a-key')
     }
 
+    // Derive the keys and sign the transcript. Then encrypt that proof as our box.
     const m2Prefix = coveredM2(this.#suite.random(RANDOM_BYTES), encapsulated.ciphertext)
     const h2 = await hash.sha256(h1, m2Prefix)
     const [keys, content] = await Promise.all([
@@ -153,6 +156,7 @@ export class Responder {
       return dropped('unopened')
     }
 
+    // The box tells us who the initiator is, and the signature proves it.
     const auth = readAuth(content)
     const peer = await peerIdOf(hash, auth.publicKey)
     const signed = concat([h3, auth.publicKey])

@@ -27,6 +27,7 @@ export function otherRole(role: Role): Role {
  */
 export interface Session {
   readonly role: Role
+  /** The other side's peer id, which the handshake has authenticated. */
   readonly peer: Uint8Array
   /** Identifies the session. It is not secret. */
   readonly link: Uint8Array

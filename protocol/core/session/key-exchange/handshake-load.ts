@@ -21,11 +21,17 @@ const BUSY_MAX_MS = 5_000
 /** Beyond this time a message counts as lost, however large or busy the room is. */
 const QUEUED_MAX_MS = 60_000
 
+interface RoomSize {
+  /** The number of members that are in the room now. */
+  readonly present: number
+}
+
 export class HandshakeLoad {
-  readonly #roster: { readonly present: number }
+  readonly #roster: RoomSize
+  /** Until this time, our own handshakes probably occupy our connection and our CPU. */
   #busyUntilMs = 0
 
-  constructor(roster: { readonly present: number }) {
+  constructor(roster: RoomSize) {
     this.#roster = roster
   }
 

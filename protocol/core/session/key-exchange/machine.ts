@@ -9,6 +9,10 @@
 // *join* (path-keys.ts). M1, M2 and M3 are the three messages of a handshake. README.md covers the
 // case where both peers dial at once.
 //
+// A handshake that we start is a *dial*, and one that the peer starts is an *answer*. A *record* is
+// a message that is encrypted with the session's keys. In a large room, handshakes queue behind
+// each other, so the timeouts first ask the room's `HandshakeLoad` if a delay is to be expected.
+//
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
 // 2. We have at most one outgoing handshake in progress, and at most one incoming handshake per
@@ -20,6 +24,7 @@
 import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { DAY_MS } from '../../base/units.ts'
+import type { MessageType } from '../handshake/header.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
 import {
@@ -77,6 +82,7 @@ interface Handshake extends ResendingTask {
 
 /** A handshake that the peer started. */
 interface Answer extends Handshake {
+  /** The peer's first message, by which we recognize a repetition. */
   readonly m1: Uint8Array
 }
 
@@ -88,6 +94,7 @@ interface UnconfirmedDial {
   readonly task: number
   readonly path: number
   readonly m3: Uint8Array | undefined
+  /** When we resend M3 unasked. It is set only in a large room. */
   dueAtMs: number | undefined
 }
 
@@ -109,7 +116,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   /** When to start a handshake if the peer has not joined a path by then. */
   #joinDeadlineMs: number | undefined
   /** The earliest time at which unanswered records may cause another handshake. */
-  #renewableAtMs = 0
+  #nextRenewalAllowedAtMs = 0
   #lastTask = 0
   #effects: KeyExchangeEffect[] = []
 
@@ -139,6 +146,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     for (const answer of this.#answers.values()) {
       times.push(answer.dueAtMs)
     }
+    // A session's expiry matters only if we can start a handshake, and are not already due to.
     if (this.#paths.newestRelay !== undefined && !this.#isSessionStale) {
       times.push(this.#sessionExpiresAtMs)
     }
@@ -178,7 +186,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'broken':
         return this.#onPathBroken(input.path)
       case 'message':
-        return this.#onMessage(input)
+        return this.#onMessage(input.path, input.type, input.bytes)
       case 'result':
         return this.#onResult(input.task, input.result, nowMs)
       case 'received':
@@ -208,6 +216,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       return
     }
 
+    // With a good session, a join is enough to give a path keys, so we just wait for one to open.
     if (this.#session === undefined || this.#isSessionStale) {
       this.#beginDial(newestRelay.id)
     } else if (isAnyOpen) {
@@ -228,7 +237,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   /** True if we depend on the initiator to join a path, and it has not joined any. */
   get #isWaitingForJoin(): boolean {
-    if (this.#session?.role !== 'responder' || !this.#needsKeys || this.#isSessionStale) {
+    const isResponder = this.#session?.role === 'responder'
+    if (!isResponder || !this.#needsKeys || this.#isSessionStale) {
       return false
     }
 
@@ -282,6 +292,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /**
+   * The peer has stopped acknowledging our records. It may have lost its keys, so we start a new
+   * handshake, unless the delay has a more likely cause.
+   */
   #onRecordsUnanswered(nowMs: number): void {
     const session = this.#session
     if (session === undefined) {
@@ -296,17 +310,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // The pause applies only once a record has confirmed our last handshake. Until then, the peer
     // may really lack its keys.
-    if (nowMs < this.#renewableAtMs && this.#unconfirmedDial === undefined) {
+    const isLastHandshakeConfirmed = this.#unconfirmedDial === undefined
+    if (isLastHandshakeConfirmed && nowMs < this.#nextRenewalAllowedAtMs) {
       return
     }
 
-    this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
+    this.#nextRenewalAllowedAtMs = nowMs + RENEWAL_PAUSE_MS
     this.#requestNewSession()
   }
 
   // ---- messages from the peer -------------------------------------------------------------------
 
-  #onMessage({ path: pathId, type, bytes }: Extract<KeyExchangeInput, { kind: 'message' }>): void {
+  #onMessage(pathId: number, type: MessageType, bytes: Uint8Array): void {
     const path = this.#paths.get(pathId)
     if (path === undefined) {
       return this.#dropUnexpected()
@@ -332,7 +347,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         if (this.#session === undefined) {
           // The peer still uses the session of a link that we have ended. It would need 7 s to find
           // that out, so we start a new handshake ourselves.
-          this.#needsKeys ||= !this.isBusy
+          if (!this.isBusy) {
+            this.#needsKeys = true
+          }
           return this.#dropUnexpected()
         }
 
@@ -342,7 +359,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /** Answers a handshake that the peer has started, unless our own takes precedence. */
   #onM1(path: number, m1: Uint8Array): void {
+    // The peer repeats M1 if our M2 was lost. The task then sends the same M2 again.
     const existing = this.#answers.get(path)
     if (existing !== undefined && equalBytes(existing.m1, m1)) {
       return this.#feed(existing, m1)
@@ -384,6 +403,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   // ---- results of tasks -------------------------------------------------------------------------
 
+  /** Passes a result to the handshake or join that owns the task. */
   #onResult(task: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') {
       this.#emit({ kind: 'drop', reason: result.reason })
@@ -400,6 +420,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
 
     if (task === this.#unconfirmedDial?.task) {
+      // The peer has repeated M2, so our M3 was lost.
       if (result.kind === 'repeat') {
         this.#transmit(this.#unconfirmedDial.path, result.bytes)
       }
@@ -407,7 +428,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
 
     const outcome = this.#paths.onResult(task, result, this.#session, nowMs)
-    if (outcome === 'lost') {
+    if (outcome === 'sessionLost') {
       this.#requestNewSession()
     }
   }
@@ -428,6 +449,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /** Sends M3, and keeps the dial until a record from the peer shows that M3 has arrived. */
   #completeDial({ task, path }: Handshake, m3: Uint8Array | undefined): void {
     if (m3 !== undefined) {
       this.#transmit(path, m3)
@@ -460,12 +482,14 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'impossible':
         return this.#endAnswer(answer.path)
 
-      case 'drop':
+      case 'drop': {
         // Once we have sent M2, a forged message must not end the handshake, because the real M3
         // may still arrive.
-        if (answer.message === undefined) {
+        const hasSentM2 = answer.message !== undefined
+        if (!hasSentM2) {
           this.#endAnswer(answer.path)
         }
+      }
     }
   }
 
@@ -483,12 +507,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const load = this.#loadOn(path)
     load?.advanced(nowMs)
 
-    // In a large room, the responder would not ask for a lost M3 by then.
+    // Usually the responder asks for a lost M3 by repeating M2. In a large room it waits much
+    // longer before it does, so we schedule a repetition ourselves.
     const repeatAtMs = nowMs + M3_REPEAT_MS
     if (this.#unconfirmedDial?.task === task && load?.mayBeQueued(nowMs, repeatAtMs)) {
       this.#unconfirmedDial.dueAtMs = repeatAtMs
     }
 
+    // In a large room, tell the link how slow this round trip was, since its records will queue
+    // too.
     const roundTripMs = load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined
     this.#paths.adopt(this.#session, roundTripMs)
   }
@@ -510,10 +537,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       }
     }
 
-    if (this.#paths.onWake(nowMs) === 'lost') {
+    if (this.#paths.onWake(nowMs) === 'sessionLost') {
       this.#requestNewSession()
     }
 
+    // The initiator has not joined a path in time, so we stop waiting and dial ourselves.
     if (hasPassed(this.#joinDeadlineMs, nowMs)) {
       this.#isSessionStale = true
     }
@@ -523,6 +551,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /** Resends our unanswered M1, or after several tries starts afresh in another shared room. */
   #retryDial(dial: Handshake, nowMs: number): void {
     const otherRelay = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
 
@@ -534,6 +563,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /**
+   * No M3 has arrived. Depending on the room's load and our tries, we wait, give up or resend M2.
+   */
   #retryAnswer(answer: Answer, nowMs: number): void {
     const { path, message, tries, sinceMs = nowMs } = answer
 

@@ -2,7 +2,8 @@
 //
 // A handshake gives keys only to the path on which it ran. Every other path is added with a *join*:
 // the session's initiator sends a request on that path, and the responder accepts it. A path is
-// *attached* once it has keys, and *open* once we may send records on it.
+// *attached* once it has keys, and *open* once we may send records on it. A *task* is one side of a
+// handshake or a join. The host runs it, and reports its result (types.ts).
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { PathName } from '../../base/traffic.ts'
@@ -41,12 +42,14 @@ export interface ResendingTask {
   tries: number
   /** When the message was first sent. */
   sinceMs?: number
+  /** When the message is next resent. */
   dueAtMs?: number
 }
 
 interface PathState {
   readonly id: number
   readonly via: PathName
+  /** For a relay path, estimates how long handshakes queue in its room. */
   readonly load: HandshakeLoad | undefined
   /** True if the session has assigned a number to this path. */
   isAttached: boolean
@@ -68,8 +71,8 @@ interface PathKeysOwner {
   emit(effect: KeyExchangeEffect): void
 }
 
-/** `lost` means that no more paths can be added to the session, so a new handshake is needed. */
-type SessionOutcome = 'lost' | undefined
+/** `sessionLost` means that no paths can be added to the session, so we need a new handshake. */
+type SessionOutcome = 'sessionLost' | undefined
 
 export class PathKeys {
   readonly #owner: PathKeysOwner
@@ -146,18 +149,18 @@ export class PathKeys {
     }
   }
 
-  #attach(path: PathState, session: SessionState, number: number): void {
+  #attach(path: PathState, session: SessionState, pathNumber: number): void {
     if (path.isAttached) {
       this.detach(path)
     }
 
     path.isAttached = true
-    this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, number })
+    this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, pathNumber })
   }
 
   open(path: PathState, { sendsFirst, roundTripMs }: OpenOptions): void {
     path.isOpen = true
-    this.#owner.emit({ kind: 'open', path: path.id, first: sendsFirst, roundTripMs })
+    this.#owner.emit({ kind: 'open', path: path.id, sendsFirst, roundTripMs })
   }
 
   detach(path: PathState): void {
@@ -166,6 +169,7 @@ export class PathKeys {
     this.#owner.emit({ kind: 'detach', path: path.id })
   }
 
+  /** Forgets an unusable path, and asks the host to close it. */
   giveUp(path: PathState): void {
     this.remove(path.id)
     this.#owner.emit({ kind: 'giveUp', path: path.id })
@@ -191,27 +195,28 @@ export class PathKeys {
    * Starts the missing joins. The session's initiator joins every direct connection and one relay
    * path.
    */
-  startJoins({ role, id: session }: SessionState): void {
-    if (role !== 'initiator') {
+  startJoins(session: SessionState): void {
+    if (session.role !== 'initiator') {
       return
     }
 
+    // One relay is enough, so we join the newest only if no other is attached or being joined.
     const newestFirst = this.#all().reverse()
-    let hasRelay = newestFirst.some((path) => isRelay(path) && !needsJoin(path))
+    let hasJoinedRelay = newestFirst.some((path) => isRelay(path) && !needsJoin(path))
 
     for (const path of newestFirst) {
-      const isSpareRelay = isRelay(path) && hasRelay
+      const isSpareRelay = isRelay(path) && hasJoinedRelay
       if (!needsJoin(path) || isSpareRelay) {
         continue
       }
 
       if (isRelay(path)) {
-        hasRelay = true
+        hasJoinedRelay = true
       }
 
       const task = this.#owner.newTask()
       path.join = { task, tries: 0 }
-      this.#owner.emit({ kind: 'begin', task, as: 'join', path: path.id, session })
+      this.#owner.emit({ kind: 'begin', task, as: 'join', path: path.id, session: session.id })
     }
   }
 
@@ -237,6 +242,7 @@ export class PathKeys {
       return undefined
     }
 
+    // Otherwise the task is one of our own joins, unless that has ended in the meantime.
     const path = this.#all().find(({ join }) => join?.task === task)
     if (path?.join === undefined) {
       return undefined
@@ -246,17 +252,18 @@ export class PathKeys {
       this.send(path.join, path.id, result.bytes, nowMs)
     } else if (result.kind === 'joined' && session !== undefined) {
       this.#endJoin(path)
-      this.#attach(path, session, result.number)
+      this.#attach(path, session, result.pathNumber)
       // On a relay, the peer has opened its side already, and an empty record would be billed.
       this.open(path, { sendsFirst: !isRelay(path) })
     } else if (result.kind === 'impossible') {
       this.#endJoin(path)
-      return 'lost'
+      return 'sessionLost'
     }
 
     return undefined
   }
 
+  /** Answers a join from the peer once the host has verified it, and attaches the path. */
   #onIncomingJoinResult(id: number, result: TaskResult, session: SessionState | undefined): void {
     if (result.kind === 'repeat') {
       this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
@@ -273,9 +280,10 @@ export class PathKeys {
     }
 
     this.#endJoin(path)
-    this.#attach(path, session, result.number)
+    this.#attach(path, session, result.pathNumber)
 
-    // A direct connection opens only when the first record arrives on it (see README.md).
+    // A direct connection opens only when the first record arrives on it. Otherwise our records
+    // could overtake our reply, which travels on another data channel.
     if (isRelay(path)) {
       this.open(path, { sendsFirst: false })
     }
@@ -305,6 +313,7 @@ export class PathKeys {
   ): void {
     const load = this.get(path)?.load
     if (sender.sinceMs === undefined) {
+      // Only the first transmission counts as progress.
       load?.advanced(nowMs)
     } else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
       // Another copy would only lengthen the queue, so we check again later.
@@ -337,9 +346,11 @@ export class PathKeys {
         continue
       }
 
+      // If the peer ignores a join on a relay, it has probably lost the session. On a direct
+      // connection, we only conclude that this connection is broken.
       this.#endJoin(path)
       if (isRelay(path)) {
-        outcome = 'lost'
+        outcome = 'sessionLost'
       } else {
         this.giveUp(path)
       }

@@ -48,6 +48,7 @@ export class EpochKeys {
       return cached
     }
 
+    // The channel's number, as three big-endian bytes.
     const context = Uint8Array.of(channel >>> 16, channel >>> 8, channel)
     const [keyBytes, iv] = await Promise.all([
       expand(suite.hash, this.#secret, RECORD_KEY, context),

@@ -50,6 +50,7 @@ export class KeyUpdater {
   readonly #layer: RecordLayer
   readonly #role: Session['role']
   #root: Uint8Array
+  /** The number of key updates so far. Each update begins a new *generation* of keys. */
   #generation = 0
   /** When the current generation began. */
   #sinceMs: number
@@ -76,7 +77,9 @@ export class KeyUpdater {
    * cross. An idle link keeps its keys.
    */
   due(nowMs: number): boolean {
-    if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) {
+    const isUpdating = !this.#layer.settled
+    const isIdle = this.#layer.bytes === 0
+    if (this.#role !== 'initiator' || isUpdating || isIdle) {
       return false
     }
 
@@ -129,6 +132,7 @@ export class KeyUpdater {
       return dropped('malformed')
     }
 
+    // The responder answers `rekeyDone` with its own, which ends the update.
     if (this.#role === 'initiator') {
       return { kind: 'nothing' }
     }
@@ -147,6 +151,7 @@ export class KeyUpdater {
       return dropped('malformed')
     }
 
+    // The initiator repeats its offer if our answer was lost.
     const previous = this.#lastAnswer
     if (previous !== undefined && equalBytes(previous.offer, offer)) {
       return { kind: 'send', type: 'rekeyAnswer', body: previous.answer }
@@ -189,26 +194,30 @@ export class KeyUpdater {
       return dropped('malformed')
     }
 
-    const offered = this.#pendingOffer
-    if (offered === undefined || !this.#layer.settled) {
+    const pendingOffer = this.#pendingOffer
+    if (pendingOffer === undefined || !this.#layer.settled) {
       return dropped('unexpected')
     }
 
-    if (!equalBytes(generationField(answer), generationField(offered.body))) {
+    if (!equalBytes(generationField(answer), generationField(pendingOffer.body))) {
       return dropped('unexpected')
     }
 
-    const sharedSecret = await offered.secret.pair.decapsulate(answer.subarray(GENERATION_BYTES))
+    const sharedSecret = await pendingOffer.secret.pair.decapsulate(
+      answer.subarray(GENERATION_BYTES),
+    )
     if (sharedSecret === undefined) {
       return dropped('not-a-key')
     }
 
-    const secrets = await this.#mix(sharedSecret, offered.body, answer)
-    if (this.#pendingOffer !== offered || this.#layer.closed) {
+    const secrets = await this.#mix(sharedSecret, pendingOffer.body, answer)
+
+    // In the meantime, the link may have closed, or another call may have handled this answer.
+    if (this.#pendingOffer !== pendingOffer || this.#layer.closed) {
       return abandon(secrets)
     }
 
-    wipe(offered.secret.seed)
+    wipe(pendingOffer.secret.seed)
     this.#pendingOffer = undefined
     this.#install(secrets, nowMs, { peerHasThem: true })
     return { kind: 'send', type: 'rekeyDone', body: new Uint8Array() }
@@ -229,6 +238,7 @@ export class KeyUpdater {
     return secrets
   }
 
+  /** Begins the next generation. We send with its keys at once only if the peer has them too. */
   #install(secrets: NewSecrets, nowMs: number, { peerHasThem }: { peerHasThem: boolean }): void {
     wipe(this.#root)
     this.#root = secrets.root

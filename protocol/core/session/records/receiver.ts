@@ -1,6 +1,9 @@
 // Decrypts records. It finds the keys for each record's epoch, checks its sequence number, and
 // retains old keys for records that are still in flight. No state changes until a record has been
-// authenticated. epoch.ts explains epochs, and their generations and steps.
+// authenticated.
+//
+// An *epoch* is the lifetime of one set of keys. Each key update starts a new *generation* of
+// epochs, and within a generation the sender ratchets forward in *steps*. See epoch.ts.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { type Dropped, dropped } from '../handshake/session.ts'
@@ -56,7 +59,7 @@ export class RecordReceiver {
   }
 
   /** True if we have a new secret that the peer has not used yet. */
-  get awaiting(): boolean {
+  get hasUnusedSecret(): boolean {
     return this.#upcoming !== undefined
   }
 
@@ -176,6 +179,8 @@ export class RecordReceiver {
    * with the new keys while another still delivers older ones.
    */
   async #findLateKeys(epochByte: number): Promise<Candidate | undefined> {
+    // The list is ordered newest first, so this is the last step that we reached in that
+    // generation.
     const retired = this.#retired.find(({ keys }) => keys.stepsTo(epochByte) !== undefined)
     if (retired === undefined || retired.keys.generation === this.#keys.generation) {
       return undefined
@@ -190,6 +195,7 @@ export class RecordReceiver {
     return { keys, chain, derivedFrom: retired }
   }
 
+  /** Derives the keys that are `steps` ahead of `from`. The resulting chain begins with `start`. */
   async #ratchet(from: EpochKeys, steps: number, start: readonly EpochKeys[]): Promise<Candidate> {
     const chain = [...start]
     let keys = from
@@ -259,6 +265,6 @@ export class RecordReceiver {
 
     const window = this.#windows.get(channel) ?? new ReplayWindow()
     this.#windows.set(channel, window)
-    return window.take(sequence)
+    return window.markSeen(sequence)
   }
 }

@@ -1,5 +1,8 @@
 // Encrypts and decrypts everything that a link sends after its handshake, on all its paths. Calls
 // are queued, so records leave in the order of the calls.
+//
+// A *link* is the connection between two peers, a *path* is one route that it uses, and a *record*
+// is one encrypted message. Each key update (key-update.ts) starts a new *generation* of keys.
 
 import { SerialQueue } from '../../base/promises.ts'
 import type { Suite } from '../../crypto/suite.ts'
@@ -16,6 +19,7 @@ import { RecordSender } from './sender.ts'
  */
 export interface RecordChannel {
   readonly path: number
+  /** Numbers the channels within one path. */
   readonly lane: number
   readonly ordered: boolean
 }
@@ -55,7 +59,7 @@ export class RecordLayer {
 
   /** True if both sides use the newest secret, as far as we know. */
   get settled(): boolean {
-    return !this.#receiver.awaiting && this.#nextSendSecret === undefined
+    return !this.#receiver.hasUnusedSecret && this.#nextSendSecret === undefined
   }
 
   get wakeAtMs(): number | undefined {
@@ -72,14 +76,14 @@ export class RecordLayer {
     body: Uint8Array,
     nowMs: number,
   ): Promise<Uint8Array> {
-    const number = channelNumber(channel)
+    const channelId = channelNumber(channel)
     return this.#sealQueue.run(() => {
       if (this.#closed || this.#closedPaths.has(channel.path)) {
         throw new TypeError('this link or path is closed')
       }
 
       this.#bytes += body.length
-      return this.#sender.seal(number, type, body, nowMs)
+      return this.#sender.seal(channelId, type, body, nowMs)
     })
   }
 
@@ -88,7 +92,7 @@ export class RecordLayer {
    * before the promise resolves.
    */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | Dropped> {
-    const number = channelNumber(channel)
+    const channelId = channelNumber(channel)
 
     // Copy a record that is a small part of a large message, so that the message can be
     // garbage-collected.
@@ -100,12 +104,13 @@ export class RecordLayer {
         return { kind: 'drop', reason: 'closed' }
       }
 
-      const result = await this.#receiver.open(number, channel.ordered, record, nowMs)
+      const result = await this.#receiver.open(channelId, channel.ordered, record, nowMs)
       if (result.kind !== 'opened') {
         return result
       }
 
       this.#bytes += result.body.length
+      // The peer has used the new generation, so it can decrypt ours too.
       if (result.renewed) {
         this.#switchSendingKeys()
       }

@@ -112,6 +112,7 @@ export class RecordWriter {
     return message
   }
 
+  /** Returns a buffer of at least this size. A large one is reused for the next record. */
   #allocate(bytes: number): Uint8Array<ArrayBuffer> {
     if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) {
       return new Uint8Array(bytes)

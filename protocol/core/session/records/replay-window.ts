@@ -17,7 +17,7 @@ export class ReplayWindow {
    * Returns true the first time that it sees a number. Call it only after the record has been
    * authenticated.
    */
-  take(sequence: number): boolean {
+  markSeen(sequence: number): boolean {
     if (sequence <= this.#highest - WINDOW) {
       return false
     }
@@ -34,6 +34,7 @@ export class ReplayWindow {
     return true
   }
 
+  /** Makes `sequence` the highest number, and clears the bits that the new numbers reuse. */
   #slideTo(sequence: number): void {
     if (sequence <= this.#highest) {
       return

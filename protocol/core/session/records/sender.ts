@@ -23,9 +23,11 @@ export const STEP_MS = 60_000
 
 export class RecordSender {
   readonly #suite: Suite
+  /** The next sequence number of each channel. */
   readonly #nextSequences = new Map<number, number>()
   #keys: EpochKeys
   #recordsInEpoch = 0
+  /** When the current keys were first used. An *epoch* is the lifetime of one set of keys. */
   #epochStartMs: number | undefined
 
   constructor(suite: Suite, secret: Uint8Array) {
@@ -68,7 +70,9 @@ export class RecordSender {
   async #stepIfDue(nowMs: number): Promise<void> {
     this.#epochStartMs ??= nowMs
 
-    if (this.#recordsInEpoch >= STEP_RECORDS || nowMs - this.#epochStartMs >= STEP_MS) {
+    const isUsedUp = this.#recordsInEpoch >= STEP_RECORDS
+    const isTooOld = nowMs - this.#epochStartMs >= STEP_MS
+    if (isUsedUp || isTooOld) {
       this.#replaceKeys(await this.#keys.next(this.#suite.hash))
       this.#epochStartMs = nowMs
     }

@@ -3,7 +3,8 @@
 //
 // The key exchange adds a path with a *join* and an *accept*, which authenticate the fingerprints
 // of both ends. This machine decides when that exchange starts, and how its messages travel: as
-// signals until the connection opens, and on the connection afterwards. See README.md.
+// *signals* through the room until the connection opens, and on the connection afterwards. The
+// *link* is the encrypted channel between the two peers, and a *path* is one of its routes.
 //
 // Invariants
 // 1. The ends never change once they are known. A connection that shows other ends is given up.
@@ -30,9 +31,11 @@ interface ReceivedMessage {
 export type BindingInput =
   /** An offer and its answer have been applied. `ends` is undefined if they are ambiguous. */
   | { readonly kind: 'described'; readonly ends: Ends | undefined }
+  /** The data channels have opened. `ends` is what the connection shows now. */
   | { readonly kind: 'opened'; readonly ends: Ends | undefined }
   /** The key exchange has a join or an accept for the peer. */
   | { readonly kind: 'send'; readonly bytes: Uint8Array }
+  /** The peer has sent a join or an accept. */
   | ReceivedMessage
   /** The key exchange has stopped using this path. */
   | { readonly kind: 'abandoned' }
@@ -40,11 +43,13 @@ export type BindingInput =
   | { readonly kind: 'wake' }
 
 export type BindingEffect =
+  /** Announce the connection to the key exchange, which then starts or awaits a join. */
   | { readonly kind: 'addPath'; readonly ends: Ends }
   | { readonly kind: 'removePath' }
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: ReceivedMessage['via'] }
   /** Pass the peer's message to the key exchange. */
   | { readonly kind: 'deliver'; readonly bytes: Uint8Array }
+  /** Close the connection, because it cannot be trusted or cannot get keys. */
   | { readonly kind: 'giveUp' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
@@ -93,9 +98,9 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   /**
-   * Returns false if the connection was given up. Checking only on open would not be enough,
-   * because an edge could put its own certificate in for the DTLS handshake, and then restore the
-   * peer's.
+   * Checks that the ends are the same as before, and adds the path if necessary. Returns false if
+   * the connection was given up. Checking only on open would not be enough, because an edge could
+   * put its own certificate in for the DTLS handshake, and then restore the peer's.
    */
   #bind(ends: Ends | undefined): boolean {
     this.#ends ??= ends
@@ -122,6 +127,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
     this.#isOpen = true
 
+    // Repeat our last signal on the connection, unless the peer has already answered it.
     if (this.#lastSignal !== undefined && !this.#holdsAccept) {
       this.#send(this.#lastSignal)
     }
@@ -139,6 +145,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
         return
       }
 
+      // This is a new message, so the accept that we hold answers an outdated join.
       this.#undelivered = undefined
     }
 
@@ -158,6 +165,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       return
     }
 
+    // Ignore the peer's repetition of a signal that we have already delivered.
     const isCopy = this.#expectedCopy !== undefined && equalBytes(message.bytes, this.#expectedCopy)
     this.#expectedCopy = undefined
 
@@ -187,7 +195,8 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     }
 
     // Before the connection opens, an accept must wait (invariant 2), and a join needs a session.
-    if (!this.#isOpen && (this.#holdsAccept || !this.#hasSession())) {
+    const mustWait = !this.#isOpen && (this.#holdsAccept || !this.#hasSession())
+    if (mustWait) {
       return
     }
 
@@ -200,6 +209,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     this.#effects.push({ kind: 'deliver', bytes: message.bytes })
   }
 
+  /** True if the peer has answered our join, and we have not passed that answer on yet. */
   get #holdsAccept(): boolean {
     return this.#undelivered !== undefined && typeOf(this.#undelivered.bytes) === 'accept'
   }

@@ -15,19 +15,21 @@
 // 5. No attempt begins while signals cannot reach the peer.
 
 import { backoffMs } from '../../base/backoff.ts'
-import type { DropReason } from '../../base/drops.ts'
-import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
+import { type Machine, randomU32 } from '../../base/machine-interface.ts'
 import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
-import type { DeclineReason } from '../../wire/frame-registry.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
-import type { SkipReason } from '../paths/profile.ts'
+import { type Connection, newConnection, offerResendAtMs } from './connection.ts'
+import { OutgoingSignals, SIGNAL_RESEND_MS } from './outgoing-signals.ts'
+import type {
+  FailureReason,
+  IceState,
+  NegotiationConfig,
+  NegotiationEffect,
+  NegotiationInput,
+  NegotiationState,
+} from './types.ts'
 
-/**
- * An unanswered offer is resent after this time, because the room's socket may have been
- * reconnecting.
- */
-export const SIGNAL_RESEND_MS = 3_000
 /**
  * An attempt fails if no channel has opened after this time. We need our own timeout because
  * Chromium reports no failure when it cannot resolve any candidate.
@@ -62,148 +64,14 @@ const RECOVERY_RETRY_MAX_MS = 8_000
 /** The backoff between attempts for peers that have not had a direct connection recently. */
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
-/**
- * The first candidate of a round is sent at once, so that ICE can start. So is the first reflexive
- * one, which peers behind different NATs need. Others that are gathered within this time share a
- * frame.
- */
-const CANDIDATE_GATHER_MS = 20
 /** The polite peer acts this much later than the other, so that their offers rarely cross. */
 const POLITE_DELAY_MS = 1_000
 /** After an open connection has closed, the next attempt follows after this delay and a jitter. */
 const RECONNECT_DELAY_MS = 500
 const RECONNECT_JITTER_MS = 1_000
 
-type IceState = 'connected' | 'disconnected' | 'failed' | 'closed'
-
-export type FailureReason =
-  | 'no-answer' // the peer did not answer our offer
-  | 'no-path' // no pair of candidates worked in time
-  | 'ice-failed' // the browser reports that no pair of candidates can work
-  | 'not-supported' // the browser could not apply a session description
-  | SkipReason // the attempt was skipped because it could not succeed
-
-export interface NegotiationConfig {
-  /** True for the peer that gives up its own offer if both peers offer. */
-  readonly polite: boolean
-  /** Returns why new connections are declined now, or undefined if they are accepted. */
-  readonly declineReason: () => DeclineReason | undefined
-  /** False while no room or circuit reaches the peer. A `reachable` input ends that time. */
-  readonly canSignal: () => boolean
-  readonly random: Random
-}
-
-export type NegotiationInput =
-  | { readonly kind: 'connect' }
-  | { readonly kind: 'signal'; readonly frame: SignalFrame }
-  /** The browser has created our offer or answer. */
-  | {
-      readonly kind: 'described'
-      readonly connection: number
-      readonly as: 'offer' | 'answer'
-      readonly round: number
-      readonly sdp: string
-    }
-  | { readonly kind: 'candidate'; readonly connection: number; readonly candidate: string }
-  | { readonly kind: 'broken'; readonly connection: number }
-  | { readonly kind: 'iceState'; readonly connection: number; readonly state: IceState }
-  | { readonly kind: 'channelsOpen'; readonly connection: number }
-  | { readonly kind: 'channelsClosed'; readonly connection: number }
-  /** The link has stopped receiving on the open connection, or has started again. */
-  | { readonly kind: 'silent' }
-  | { readonly kind: 'responsive' }
-  /** The connection uses TURN credentials that have been replaced and will expire. */
-  | { readonly kind: 'renewed'; readonly connection: number }
-  /** Signals can reach the peer again. Earlier signals may have been lost. */
-  | { readonly kind: 'reachable' }
-  | { readonly kind: 'networkChanged' }
-  /** The networks of the two peers allow no direct connection. */
-  | { readonly kind: 'skip'; readonly reason: SkipReason }
-  | { readonly kind: 'close' }
-  | { readonly kind: 'wake' }
-
-export type NegotiationEffect =
-  | { readonly kind: 'create'; readonly connection: number }
-  | {
-      readonly kind: 'makeOffer'
-      readonly connection: number
-      readonly round: number
-      readonly restart: boolean
-    }
-  | {
-      readonly kind: 'acceptOffer'
-      readonly connection: number
-      readonly round: number
-      readonly sdp: string
-    }
-  | { readonly kind: 'acceptAnswer'; readonly connection: number; readonly sdp: string }
-  | {
-      readonly kind: 'addCandidates'
-      readonly connection: number
-      readonly candidates: readonly string[]
-    }
-  | { readonly kind: 'destroy'; readonly connection: number }
-  | { readonly kind: 'signal'; readonly frame: SignalFrame }
-  | { readonly kind: 'opened'; readonly connection: number }
-  | { readonly kind: 'failed'; readonly reason: FailureReason }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-
 /** The inputs that report an event of one particular connection. */
 type ConnectionInput = Extract<NegotiationInput, { connection: number }>
-
-type Description = Extract<NegotiationInput, { kind: 'described' }>
-
-type NegotiationState =
-  | { readonly kind: 'idle' }
-  | { readonly kind: 'attempting' }
-  | { readonly kind: 'open' }
-  | { readonly kind: 'failed'; readonly reason: FailureReason; readonly retryAtMs: number }
-  | { readonly kind: 'declined'; readonly reason: DeclineReason }
-
-interface Connection {
-  readonly id: number
-  round: number
-  /**
-   * Our offer in this round, until it is answered. `frame` is set once the browser has created the
-   * offer.
-   */
-  pendingOffer: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
-  /** The peer's last round that we answered. The answer is kept in case it must be resent. */
-  lastAnswer: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
-  /** True once we have received a description from the peer. */
-  hasPeerDescription: boolean
-  isOpen: boolean
-  /** True if the connection is open but the link receives nothing on it. */
-  isSilent: boolean
-  /** True if the connection is open but ICE reports it as disconnected. */
-  isDisconnected: boolean
-  /** The attempt or restart fails at this time. */
-  deadlineMs: number | undefined
-  /** ICE restarts at this time, unless the connection recovers. */
-  restartAtMs: number | undefined
-  /** Our candidates of this round, and how many of them were sent. */
-  candidates: string[]
-  candidatesSent: number
-  candidatesDueAtMs: number | undefined
-}
-
-function newConnection(id: number, deadlineMs: number): Connection {
-  return {
-    id,
-    round: 0,
-    pendingOffer: undefined,
-    lastAnswer: undefined,
-    hasPeerDescription: false,
-    isOpen: false,
-    isSilent: false,
-    isDisconnected: false,
-    deadlineMs,
-    restartAtMs: undefined,
-    candidates: [],
-    candidatesSent: 0,
-    candidatesDueAtMs: undefined,
-  }
-}
 
 /**
  * Maximum number of closed connections whose ids are remembered. Signals for older connections are
@@ -214,11 +82,13 @@ const OFFER_RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
+  readonly #signals = new OutgoingSignals((frame) => this.#emit({ kind: 'signal', frame }))
   #connection: Connection | undefined
   /** The state while there is no connection. */
   #closedState: NegotiationState = { kind: 'idle' }
   /** True if an attempt is due, but waits until signals can reach the peer. */
   #isPostponed = false
+  /** The number of failed attempts since a connection last opened. */
   #failures = 0
   #lastOpenAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
@@ -258,6 +128,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   receive(input: NegotiationInput, nowMs: number): readonly NegotiationEffect[] {
     this.#effects = []
 
+    // An input about any connection but the current one is ignored (invariant 1).
     if (!('connection' in input)) {
       this.#dispatch(input, nowMs)
     } else if (input.connection === this.#connection?.id) {
@@ -294,12 +165,18 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         return
 
       case 'reachable':
-        return this.#isPostponed ? this.#beginAttempt(nowMs) : this.#resendSignals(nowMs)
+        if (this.#isPostponed) {
+          this.#beginAttempt(nowMs)
+        } else if (connection !== undefined) {
+          this.#signals.resendAll(connection, nowMs)
+        }
+        return
 
       case 'networkChanged':
         return this.#onNetworkChanged(nowMs)
 
       case 'skip':
+        // Another attempt would be just as hopeless, so we wait for the longest backoff.
         if (!connection?.isOpen) {
           this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
         }
@@ -320,10 +197,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     switch (input.kind) {
       case 'described':
         return input.as === 'offer'
-          ? this.#sendOffer(connection, input, nowMs)
-          : this.#sendAnswer(connection, input, nowMs)
+          ? this.#signals.sendOffer(connection, input, nowMs)
+          : this.#signals.sendAnswer(connection, input, nowMs)
       case 'candidate':
-        return this.#onLocalCandidate(connection, input.candidate, nowMs)
+        return this.#signals.onLocalCandidate(connection, input.candidate, nowMs)
       case 'iceState':
         return this.#onIceState(connection, input.state, nowMs)
       case 'channelsOpen':
@@ -347,6 +224,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
+    // While we would decline the peer's offer, we make none ourselves.
     if (this.#config.declineReason() !== undefined) {
       this.#closedState = { kind: 'idle' }
       return
@@ -405,6 +283,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#emit({ kind: 'opened', connection: connection.id })
   }
 
+  /** Cancels a planned ICE restart. One whose offer is still unanswered keeps its deadline. */
   #markWorking(connection: Connection): void {
     connection.isSilent = false
     connection.isDisconnected = false
@@ -440,6 +319,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
+    // An open connection is `disconnected` or has `failed`. The first often heals by itself, so we
+    // wait a little before restarting ICE.
     connection.isDisconnected = true
     const waitMs = state === 'failed' ? 0 : ICE_RESTART_AFTER_MS
     const restartAtMs = nowMs + waitMs + this.#politeDelayMs()
@@ -497,7 +378,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
-    if (nowMs >= (connection.deadlineMs ?? NEVER)) {
+    if (hasPassed(connection.deadlineMs, nowMs)) {
+      // The attempt or the ICE restart has run out of time.
       if (connection.isOpen) {
         this.#lastOpenAtMs = nowMs
       }
@@ -513,111 +395,17 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       connection.pendingOffer = undefined
     }
 
-    if (nowMs >= (connection.candidatesDueAtMs ?? NEVER)) {
-      this.#sendCandidates(connection, nowMs)
+    if (hasPassed(connection.candidatesDueAtMs, nowMs)) {
+      this.#signals.sendCandidates(connection, nowMs)
     }
 
-    if (nowMs >= (connection.restartAtMs ?? NEVER)) {
+    if (hasPassed(connection.restartAtMs, nowMs)) {
       this.#restartIce(connection, nowMs)
     }
 
-    if (nowMs >= (offerResendAtMs(connection) ?? NEVER)) {
-      this.#resendSignals(nowMs)
+    if (hasPassed(offerResendAtMs(connection), nowMs)) {
+      this.#signals.resendAll(connection, nowMs)
     }
-  }
-
-  // ---- signals to the peer ----------------------------------------------------------------------
-
-  #sendOffer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
-    // We may have abandoned this offer while the browser was creating it.
-    if (connection.pendingOffer === undefined || connection.round !== round) {
-      return
-    }
-
-    const frame = { kind: 'offer', connection: connection.id, round, sdp } as const
-    connection.pendingOffer = { frame, resendAtMs: nowMs + SIGNAL_RESEND_MS }
-    this.#send(frame)
-    this.#sendCandidates(connection, nowMs)
-  }
-
-  #sendAnswer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
-    if (connection.lastAnswer?.round !== round) {
-      return
-    }
-
-    const frame = { kind: 'answer', connection: connection.id, round, sdp } as const
-    connection.lastAnswer.frame = frame
-    this.#send(frame)
-    this.#sendCandidates(connection, nowMs)
-  }
-
-  #onLocalCandidate(connection: Connection, candidate: string, nowMs: number): void {
-    const isFirstReflexive = isReflexive(candidate) && !connection.candidates.some(isReflexive)
-    const waitMs = connection.candidates.length === 0 || isFirstReflexive ? 0 : CANDIDATE_GATHER_MS
-
-    connection.candidates.push(candidate)
-    connection.candidatesDueAtMs = Math.min(connection.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
-  }
-
-  /**
-   * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates
-   * are not acknowledged, so all are repeated until the connection opens.
-   */
-  #sendCandidates(connection: Connection, nowMs: number): void {
-    connection.candidatesDueAtMs = undefined
-
-    const description = connection.pendingOffer ?? connection.lastAnswer
-    const isBeingCreated = description !== undefined && description.frame === undefined
-    if (isBeingCreated) {
-      return
-    }
-
-    // Without new candidates we repeat the old ones, but only during an attempt or a restart.
-    const isNegotiating = connection.deadlineMs !== undefined
-    if (connection.candidatesSent === connection.candidates.length) {
-      if (!isNegotiating) {
-        return
-      }
-      connection.candidatesSent = 0
-    }
-
-    if (connection.candidates.length === 0) {
-      return
-    }
-
-    const candidates = connection.candidates.slice(connection.candidatesSent)
-    this.#send({ kind: 'candidates', connection: connection.id, candidates })
-    connection.candidatesSent = connection.candidates.length
-
-    if (isNegotiating) {
-      connection.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
-    }
-  }
-
-  /** Repeats everything that the peer may have missed. */
-  #resendSignals(nowMs: number): void {
-    const connection = this.#connection
-    if (connection === undefined) {
-      return
-    }
-
-    const { pendingOffer, lastAnswer, round } = connection
-    if (pendingOffer?.frame !== undefined) {
-      pendingOffer.resendAtMs = nowMs + SIGNAL_RESEND_MS
-      this.#send(pendingOffer.frame)
-    } else if (connection.deadlineMs === undefined) {
-      // The connection is open, and no restart is in progress.
-      return
-    } else if (lastAnswer?.round === round && lastAnswer.frame !== undefined) {
-      this.#send(lastAnswer.frame)
-    }
-
-    connection.candidatesSent = 0
-    this.#sendCandidates(connection, nowMs)
-  }
-
-  #send(frame: SignalFrame): void {
-    this.#emit({ kind: 'signal', frame })
   }
 
   // ---- signals from the peer --------------------------------------------------------------------
@@ -657,6 +445,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
   }
 
+  /** Answers an offer. An offer with a new connection id replaces our current connection. */
   #onOffer(offer: FrameOf<'offer'>, nowMs: number): void {
     if (this.#closedIds.includes(offer.connection)) {
       return this.#dropStale()
@@ -670,7 +459,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     // An offer that replaces an existing connection is never declined.
     const reason = connection === undefined ? this.#config.declineReason() : undefined
     if (reason !== undefined) {
-      return this.#send({ kind: 'decline', connection: offer.connection, reason })
+      return this.#signals.send({ kind: 'decline', connection: offer.connection, reason })
     }
 
     // Both peers started a connection. The polite one gives up its own.
@@ -680,12 +469,12 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return this.#dropStale()
     }
 
-    const taken = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
-    if (!taken.ok) {
+    const rateLimit = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
+    if (!rateLimit.ok) {
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    this.#offersPaidUntilMs = taken.paidUntilMs
+    this.#offersPaidUntilMs = rateLimit.paidUntilMs
     this.#destroyConnection()
 
     const replacement = this.#createConnection(offer.connection, nowMs)
@@ -700,25 +489,29 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (connection.lastAnswer?.round === offer.round) {
       // The peer did not receive our answer, and must receive it before any newer offer from us.
       if (connection.lastAnswer.frame !== undefined) {
-        this.#send(connection.lastAnswer.frame)
+        this.#signals.send(connection.lastAnswer.frame)
       }
 
       if (connection.pendingOffer === undefined) {
         connection.candidatesSent = 0
       }
 
-      return this.#sendCandidates(connection, nowMs)
+      return this.#signals.sendCandidates(connection, nowMs)
     }
 
+    // An offer with the current round number is outdated, unless we are offering in that round too.
+    // Then the offers have crossed, and the impolite peer ignores the other's.
     const isOffering = connection.pendingOffer !== undefined
     const isOutdated = isOffering ? offer.round < connection.round : offer.round <= connection.round
-    if (isOutdated || (isOffering && !this.#config.polite)) {
+    const doesOurOfferWin = isOffering && !this.#config.polite
+    if (isOutdated || doesOurOfferWin) {
       return this.#dropStale()
     }
 
     // If we were offering too, the browser rolls back our offer when it accepts the peer's.
     connection.pendingOffer = undefined
 
+    // An offer on an open connection is an ICE restart, which needs a deadline of its own.
     if (connection.isOpen) {
       connection.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
     }
@@ -747,15 +540,6 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 }
 
-/** An offer can be resent only once the browser has created it. */
-function offerResendAtMs({ pendingOffer }: Connection): number | undefined {
-  return pendingOffer?.frame === undefined ? undefined : pendingOffer.resendAtMs
-}
-
-function isReflexive(candidate: string): boolean {
-  return candidate.includes(' typ srflx')
-}
-
 /**
  * The backoff is short if the peers were connected recently, because the path may come back at any
  * moment.
@@ -764,4 +548,8 @@ function retryDelayMs(failures: number, sinceOpenMs: number): number {
   return sinceOpenMs < RECOVERY_MS
     ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)
     : backoffMs(failures, ATTEMPT_RETRY_MS, ATTEMPT_RETRY_MAX_MS)
+}
+
+function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
+  return deadlineMs !== undefined && nowMs >= deadlineMs
 }

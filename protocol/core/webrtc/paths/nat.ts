@@ -21,6 +21,7 @@ export interface Candidate {
   readonly type: string
   readonly address: string
   readonly port: number
+  /** ICE gives the same foundation to candidates of one type from one network interface. */
   readonly foundation: string
 }
 
@@ -62,7 +63,8 @@ const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
   // A browser that has not even gathered its own addresses in time is just busy, so the lack of
   // candidates does not show that UDP is blocked.
-  if (servers === 0 || (candidates.length === 0 && !finished)) {
+  const isBrowserBusy = candidates.length === 0 && !finished
+  if (servers === 0 || isBrowserBusy) {
     return 'unknown'
   }
 
@@ -90,6 +92,7 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
     return hasIpv6 ? 'unknown' : 'symmetric'
   }
 
+  // A single port proves a cone NAT only if at least two servers have seen it.
   return servers > 1 && isComplete ? 'cone' : 'unknown'
 }
 

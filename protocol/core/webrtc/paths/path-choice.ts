@@ -2,6 +2,9 @@
 // To compare the paths, a link pings both at the same moment, so that a busy page delays both
 // equally. Pings on the relay cost money, so a link sends none while it is nearly idle, or while
 // WebRTC is so fast that the relay cannot be better. See README.md.
+//
+// A *link* is the connection between two peers, and the *relay* is its path through the room. One
+// pair of pings is a *comparison*. The link switches once the unused path has won several in a row.
 
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, NEVER } from '../../base/units.ts'
@@ -65,11 +68,15 @@ type PerPath = Record<PathName, number>
 export type PathPrices = () => Readonly<PerPath>
 
 interface Comparison {
+  /** Both pings carry this number, and their pongs repeat it. */
   readonly token: number
+  /** Has an entry for each path whose pong has arrived. */
   readonly roundTripMs: Partial<PerPath>
 }
 
 export const PATHS = ['webrtc', 'relay'] as const
+/** The price of a relay that may be used only while WebRTC does not work. */
+const UNAFFORDABLE = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
 /**
  * The tokens of comparison pings start at this value, so that they cannot be confused with those of
@@ -101,7 +108,7 @@ export class PathChoice {
   #latePath: PathName | undefined
   readonly #lossRate: PerPath = { webrtc: 0, relay: 0 }
   #messagesSinceComparison = 0
-  #carriedAtMs = LONG_AGO
+  #lastDataAtMs = LONG_AGO
   /** True if the last two application frames were less than `COMPARE_OFTEN_MS` apart. */
   #isBusy = false
   /** The bytes that the link has carried in the current second. */
@@ -115,7 +122,7 @@ export class PathChoice {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#relaySilentAtMs(), this.#dueAtMs())
+    return Math.min(this.#relaySilentAtMs(), this.#comparisonDueAtMs())
   }
 
   /** Records that a new direct path has opened. */
@@ -126,8 +133,8 @@ export class PathChoice {
   /** Records application data that was sent or received. */
   carried(bytes: number, nowMs: number): void {
     this.#messagesSinceComparison++
-    this.#isBusy = nowMs - this.#carriedAtMs < COMPARE_OFTEN_MS
-    this.#carriedAtMs = nowMs
+    this.#isBusy = nowMs - this.#lastDataAtMs < COMPARE_OFTEN_MS
+    this.#lastDataAtMs = nowMs
 
     if (nowMs - this.#throughput.fromMs >= 1_000) {
       this.#throughput = { fromMs: nowMs, bytes: 0 }
@@ -147,6 +154,7 @@ export class PathChoice {
     }
   }
 
+  /** Records a response on the relay. If more responses are outstanding, their wait starts now. */
   answeredOnRelay(nowMs: number, isMoreUnanswered: boolean): void {
     this.#relayUnansweredSinceMs = isMoreUnanswered && this.path === 'relay' ? nowMs : undefined
   }
@@ -177,28 +185,30 @@ export class PathChoice {
    * pessimistic estimate of WebRTC's round-trip time, or undefined while that path does not work.
    */
   check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
-    const canRelay = isRelayUp && this.#prices().relay !== NEVER
+    const canRelay = isRelayUp && this.#prices().relay !== UNAFFORDABLE
     if (!canRelay) {
       this.#moveTo('webrtc')
     }
 
     this.#directMs = canRelay ? directMs : undefined
 
+    // With only one usable path, there is nothing to compare.
     if (this.#directMs === undefined) {
       this.#wins = 0
       this.#comparison = undefined
     }
 
+    // The relay has stopped answering, so we go back to WebRTC and stay there for a while.
     if (nowMs >= this.#relaySilentAtMs()) {
       this.#pause(nowMs + COMPARE_EVERY_MS)
     }
 
     // A comparison that has timed out ends with the pongs that have arrived.
-    if (this.#comparison !== undefined && nowMs >= this.#dueAtMs()) {
+    if (this.#comparison !== undefined && nowMs >= this.#comparisonDueAtMs()) {
       this.#finishComparison(this.#comparison)
     }
 
-    if (nowMs < this.#dueAtMs()) {
+    if (nowMs < this.#comparisonDueAtMs()) {
       return undefined
     }
 
@@ -251,6 +261,7 @@ export class PathChoice {
     const riseMs = (path: PathName) => roundTripMs[path] - previousMs[path]
 
     for (const path of PATHS) {
+      // The last pong was late and this one is quick again, so the late one was retransmitted.
       const wasLost = this.#latePath === path && riseMs(path) < -RETRANSMITTED_MS
       const sample = wasLost ? 1 : 0
       this.#lossRate[path] += (sample - this.#lossRate[path]) / LOSS_COMPARISONS
@@ -260,6 +271,7 @@ export class PathChoice {
     this.#latePath = late.length === 1 ? late[0] : undefined
   }
 
+  /** Returns true if the unused path is the better choice, given these round-trip times. */
   #doesOtherPathWin(roundTripMs: PerPath): boolean {
     // A single lost packet says nothing about the loss rate, so one loss is ignored.
     const lossRate = (path: PathName) => Math.max(0, this.#lossRate[path] - 1 / LOSS_COMPARISONS)
@@ -268,6 +280,7 @@ export class PathChoice {
     const other = otherPath(this.path)
     const gainMs = costMs(this.path) - costMs(other)
 
+    // A cheaper path may be slightly slower. Any other path must be clearly faster.
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) {
       return gainMs >= -CHEAPER_WITHIN_MS
@@ -281,7 +294,7 @@ export class PathChoice {
   }
 
   /** Returns when the current comparison times out, or when the next one begins. */
-  #dueAtMs(): number {
+  #comparisonDueAtMs(): number {
     if (this.#directMs === undefined) {
       return NEVER
     }
@@ -298,6 +311,7 @@ export class PathChoice {
     return Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
   }
 
+  /** Returns the time from the last comparison to the next, or NEVER if none is worth its cost. */
   #intervalMs(directMs: number): number {
     const isOnRelay = this.path === 'relay'
 
@@ -306,11 +320,13 @@ export class PathChoice {
       return NEVER
     }
 
-    if (this.#wins > 0 || this.#comparisons === 0) {
+    const isUndecided = this.#wins > 0 || this.#comparisons === 0
+    if (isUndecided) {
       return COMPARE_SOON_MS
     }
 
-    if (this.#messagesSinceComparison === 0) {
+    const isIdle = this.#messagesSinceComparison === 0
+    if (isIdle) {
       return NEVER
     }
 

@@ -44,7 +44,9 @@ export interface Profile {
   readonly isNode?: true | undefined
   /** Set if the sender skips the current attempt. */
   readonly skip?: SkipReason | undefined
+  /** How the edge rates each TURN server for the sender. Higher is better. */
   readonly turnScores?: PerServer | undefined
+  /** The round-trip times that the sender has measured to TURN servers. */
   readonly turnMs?: PerServer | undefined
 }
 
@@ -96,11 +98,17 @@ function haveDifferentAddresses(own: Profile, peer: Profile): boolean {
  * attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
-  if (!haveDifferentAddresses(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) {
+  if (!haveDifferentAddresses(own, peer)) {
     return undefined
   }
 
-  if (own.isNode || peer.isNode || predictOutcome(own.nat, peer.nat) !== 'uncertain') {
+  // Both peers must know their NAT type and their provider.
+  if (!own.nat || !peer.nat || !own.ticket || !peer.ticket) {
+    return undefined
+  }
+
+  const areBothBrowsers = !own.isNode && !peer.isNode
+  if (!areBothBrowsers || predictOutcome(own.nat, peer.nat) !== 'uncertain') {
     return undefined
   }
 
@@ -118,7 +126,9 @@ export function skipReason(
   peer: Profile,
   rarelyWorking: readonly string[],
 ): SkipReason | undefined {
-  if (!haveDifferentAddresses(own, peer) || (own.isNode && peer.isNode)) {
+  // Two Node peers have other ways through a NAT, so they always try.
+  const areBothNode = own.isNode && peer.isNode
+  if (!haveDifferentAddresses(own, peer) || areBothNode) {
     return undefined
   }
 

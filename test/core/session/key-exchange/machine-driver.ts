@@ -82,7 +82,7 @@ export class MachineDriver {
 
   joined(task: number, number: number, reply?: string): string[] {
     const bytes = reply === undefined ? undefined : new TextEncoder().encode(reply)
-    return this.result(task, { kind: 'joined', number, reply: bytes })
+    return this.result(task, { kind: 'joined', pathNumber: number, reply: bytes })
   }
 
   /**
@@ -151,9 +151,9 @@ function describeEffect(effect: KeyExchangeEffect): string {
     case 'retire':
       return `retire ${effect.session}`
     case 'attach':
-      return `attach ${effect.path} as number ${effect.number} of ${effect.session}`
+      return `attach ${effect.path} as number ${effect.pathNumber} of ${effect.session}`
     case 'open':
-      return `open ${effect.path}${effect.first ? ' first' : ''}`
+      return `open ${effect.path}${effect.sendsFirst ? ' first' : ''}`
     case 'detach':
     case 'giveUp':
       return `${effect.kind} ${effect.path}`

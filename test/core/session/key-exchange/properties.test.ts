@@ -68,7 +68,7 @@ class Watch {
           this.current = effect.session
         }
 
-        this.attached.set(effect.path, effect.number)
+        this.attached.set(effect.path, effect.pathNumber)
         return
 
       case 'open':
@@ -216,7 +216,7 @@ class Run {
     ]
 
     if (as === 'join' || as === 'accept') {
-      result.push({ kind: 'joined', number: 2 + c, reply })
+      result.push({ kind: 'joined', pathNumber: 2 + c, reply })
     }
     // A task establishes only one session, which handshake-tasks.ts guarantees in the real host.
     else if (!this.watch.sessions.has(task) && task !== this.watch.current) {

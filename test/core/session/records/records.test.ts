@@ -197,7 +197,7 @@ describe('an unordered channel', () => {
           for (const sequence of sequences) {
             const highest = Math.max(-1, ...had)
             const fresh = !had.has(sequence) && sequence > highest - WINDOW
-            expect(window.take(sequence)).toBe(fresh)
+            expect(window.markSeen(sequence)).toBe(fresh)
 
             if (fresh) {
               had.add(sequence)

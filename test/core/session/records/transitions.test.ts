@@ -160,7 +160,7 @@ it('the highest path and lane can be used, and a new link has no keys to expire'
 it('a replay window rejects a replay after it has slid past that number and cleared its bit', () => {
   const window = new ReplayWindow()
   const sequences = [5, WINDOW + 6, 5, 7]
-  expect(sequences.map((sequence) => window.take(sequence))).toEqual([true, true, false, true])
+  expect(sequences.map((sequence) => window.markSeen(sequence))).toEqual([true, true, false, true])
 })
 
 it('a full replay window accepts exactly the numbers that it has not seen, after jumps of any size', () => {
@@ -172,7 +172,7 @@ it('a full replay window accepts exactly the numbers that it has not seen, after
     let accepted = 0
 
     for (let back = 0; back <= Math.min(highest, WINDOW + 1); back++) {
-      accepted += Number(window.take(highest - back))
+      accepted += Number(window.markSeen(highest - back))
     }
 
     expect(accepted).toBe(Math.min(jump, WINDOW))

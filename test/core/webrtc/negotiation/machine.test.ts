@@ -7,8 +7,8 @@ import {
   ATTEMPT_TIMEOUT_MS,
   NegotiationMachine,
   RESTART_TIMEOUT_MS,
-  SIGNAL_RESEND_MS,
 } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import { SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/outgoing-signals.ts'
 import { seeded } from '../../link/simulation.ts'
 import { Pair } from './pair.ts'
 

@@ -2,11 +2,11 @@
 // browser creates descriptions, and accepts them only in the right state. It connects when both
 // ends have accepted each other’s description and the network allows it.
 
-import {
-  type NegotiationEffect,
-  type NegotiationInput,
-  NegotiationMachine,
-} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import { NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import type {
+  NegotiationEffect,
+  NegotiationInput,
+} from '../../../../protocol/core/webrtc/negotiation/types.ts'
 import type { DeclineReason } from '../../../../protocol/core/wire/frame-registry.ts'
 import type { SignalFrame } from '../../../../protocol/core/wire/frames.ts'
 import { World } from '../../../sim/simulator.ts'

@@ -1,0 +1,293 @@
+// Writes JavaScript values as CBOR, for `encodeCbor` in cbor.ts. Each item begins with a *head*,
+// which holds its type and a count, such as its length. See cbor-format.ts.
+
+import {
+  ARRAY,
+  BIGINT,
+  BINARY,
+  BYTES,
+  COUNT_16_BITS,
+  COUNT_64_BITS,
+  DATE,
+  DEPTH_MAX,
+  FIRST_SIMPLE,
+  FLOAT64,
+  INLINE_COUNT_LIMIT,
+  INTEGER,
+  MAP,
+  NEGATIVE,
+  NEGATIVE_BIGINT,
+  OBJECT,
+  OTHER,
+  SET,
+  SHORT_TEXT,
+  SIMPLE,
+  TAG,
+  TEXT,
+} from './cbor-format.ts'
+import { fromHex } from './encoding.ts'
+
+const encoder = new TextEncoder()
+
+export class Encoder {
+  /** What error messages call the outermost value. */
+  readonly #name: string
+  /** The ancestors of the value that is being written, outermost first. */
+  readonly #parents: object[] = []
+  #bytes = new Uint8Array(128)
+  #view = new DataView(this.#bytes.buffer)
+  #length = 0
+
+  constructor(name: string) {
+    this.#name = name
+  }
+
+  encode(values: readonly unknown[]): Uint8Array<ArrayBuffer> {
+    for (const value of values) {
+      this.#write(value)
+    }
+
+    return this.#bytes.subarray(0, this.#length)
+  }
+
+  #write(value: unknown): void {
+    if (typeof value === 'string') {
+      this.#writeText(value)
+    } else if (typeof value === 'number') {
+      this.#writeNumber(value)
+    } else if (typeof value === 'object' && value !== null) {
+      this.#writeObject(value)
+    } else if (typeof value === 'bigint') {
+      this.#writeBigint(value)
+    } else {
+      // What is left is a boolean, null or undefined, or else a function or a symbol.
+      const simple = SIMPLE.indexOf(value as undefined)
+      if (simple < 0) {
+        throw this.#unsupported(value, `is a ${typeof value}`)
+      }
+
+      this.#writeHead(OTHER, FIRST_SIMPLE + simple)
+    }
+  }
+
+  /** Reserves space, and returns the offset at which it begins. */
+  #reserve(bytes: number): number {
+    const offset = this.#length
+    this.#length += bytes
+
+    if (this.#length > this.#bytes.length) {
+      const larger = new Uint8Array(this.#length * 2)
+      larger.set(this.#bytes)
+      this.#bytes = larger
+      this.#view = new DataView(larger.buffer)
+    }
+
+    return offset
+  }
+
+  /**
+   * Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`.
+   */
+  #writeHead(type: number, count: number, max = count): void {
+    if (max < INLINE_COUNT_LIMIT) {
+      const offset = this.#reserve(1)
+      this.#view.setUint8(offset, (type << 5) | count)
+    } else if (max < 2 ** 16) {
+      const offset = this.#reserve(3)
+      this.#view.setUint8(offset, (type << 5) | COUNT_16_BITS)
+      this.#view.setUint16(offset + 1, count)
+    } else {
+      const offset = this.#reserve(9)
+      this.#view.setUint8(offset, (type << 5) | COUNT_64_BITS)
+      this.#view.setUint32(offset + 1, count / 2 ** 32)
+      this.#view.setUint32(offset + 5, count)
+    }
+  }
+
+  #writeText(text: string): void {
+    if (this.#writeShortText(text)) {
+      return
+    }
+
+    // We know the length in UTF-8 only after encoding, so we reserve space for the worst case.
+    const bytesMax = text.length * 3
+    const start = this.#length
+    this.#writeHead(TEXT, 0, bytesMax)
+    const offset = this.#reserve(bytesMax)
+    const { written } = encoder.encodeInto(text, this.#bytes.subarray(offset))
+
+    // Now go back to fill in the length, and release the unused space.
+    this.#length = start
+    this.#writeHead(TEXT, written, bytesMax)
+    this.#length += written
+  }
+
+  /**
+   * A fast path for short ASCII strings, three times as fast as TextEncoder. Returns false for any
+   * other string.
+   */
+  #writeShortText(text: string): boolean {
+    const { length } = text
+    if (length > SHORT_TEXT) {
+      return false
+    }
+
+    // Make sure that the buffer is large enough, but claim the space only if the text is ASCII.
+    const offset = this.#reserve(1 + length)
+    this.#length = offset
+
+    for (let i = 0; i < length; i++) {
+      const code = text.charCodeAt(i)
+      if (code > 127) {
+        return false
+      }
+
+      this.#bytes[offset + 1 + i] = code
+    }
+
+    this.#writeHead(TEXT, length)
+    this.#length += length
+    return true
+  }
+
+  #writeNumber(value: number): void {
+    if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
+      return value < 0 ? this.#writeHead(NEGATIVE, -1 - value) : this.#writeHead(INTEGER, value)
+    }
+
+    const offset = this.#reserve(9)
+    this.#view.setUint8(offset, FLOAT64)
+
+    // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a
+    // value that they hash.
+    this.#view.setFloat64(offset + 1, Number.isNaN(value) ? Number.NaN : value)
+  }
+
+  #writeBytes(bytes: Uint8Array): void {
+    this.#writeHead(BYTES, bytes.length)
+    const offset = this.#reserve(bytes.length)
+    this.#bytes.set(bytes, offset)
+  }
+
+  #writeBigint(value: bigint): void {
+    // CBOR stores a negative number n as -1 - n, which is `~n`.
+    const digits = (value < 0n ? ~value : value).toString(16)
+    const hex = digits.length % 2 === 0 ? digits : `0${digits}`
+    this.#writeHead(TAG, value < 0n ? NEGATIVE_BIGINT : BIGINT)
+    this.#writeBytes(fromHex(hex))
+  }
+
+  #writeObject(value: object): void {
+    const parents = this.#parents
+    if (parents.includes(value)) {
+      throw this.#unsupported(value, 'contains itself')
+    }
+
+    if (parents.length === DEPTH_MAX) {
+      throw this.#unsupported(value, `is nested more than ${DEPTH_MAX} deep`)
+    }
+
+    const prototype: unknown = Object.getPrototypeOf(value)
+    parents.push(value)
+
+    if (Array.isArray(value)) {
+      this.#writeItems(ARRAY, value.length, value)
+    } else if (isPlainPrototype(prototype)) {
+      this.#writeFields(value)
+    } else if (value instanceof Map) {
+      this.#writeHead(TAG, MAP)
+      this.#writeItems(OBJECT, value.size, [...value].flat())
+    } else if (value instanceof Set) {
+      this.#writeHead(TAG, SET)
+      this.#writeItems(ARRAY, value.size, value)
+    } else if (value instanceof Date) {
+      this.#writeHead(TAG, DATE)
+      this.#writeNumber(value.getTime() / 1_000)
+    } else {
+      this.#writeBinary(value)
+    }
+
+    parents.pop()
+  }
+
+  #writeItems(type: number, count: number, items: Iterable<unknown>): void {
+    this.#writeHead(type, count)
+    for (const item of items) {
+      this.#write(item)
+    }
+  }
+
+  #writeFields(object: object): void {
+    const keys = Object.keys(object)
+    this.#writeHead(OBJECT, keys.length)
+
+    for (const key of keys) {
+      const value = (object as Record<string, unknown>)[key]
+      if (key === '__proto__') {
+        throw this.#unsupported(value, 'is not allowed')
+      }
+
+      this.#writeText(key)
+      this.#write(value)
+    }
+  }
+
+  /** Writes a typed array or an ArrayBuffer, and throws for an instance of any other class. */
+  #writeBinary(value: object): void {
+    const tag = BINARY.find(({ type }) => value instanceof type)?.tag
+    if (tag !== undefined) {
+      this.#writeHead(TAG, tag)
+    } else if (!(value instanceof Uint8Array)) {
+      // `#writeObject` has already pushed the value, which must appear only once in the path.
+      this.#parents.pop()
+      throw this.#unsupported(value, `is an instance of ${value.constructor.name}`)
+    }
+
+    // An ArrayBuffer has neither a `buffer` nor an offset.
+    const { buffer = value as ArrayBuffer, byteOffset, byteLength } = value as Uint8Array
+    this.#writeBytes(new Uint8Array(buffer, byteOffset, byteLength))
+  }
+
+  /** Creates an error that names the path from the outermost value to this one. */
+  #unsupported(value: unknown, problem: string): TypeError {
+    const path = [...this.#parents, value]
+    const steps = path.slice(1).map((child, i) => stepTo(path[i] as object, child))
+    const advice = / (Blob|File)$/.test(problem)
+      ? 'Send a file with `sendFile`'
+      : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
+
+    return new TypeError(`${this.#name}${steps.join('')} ${problem}. ${advice}.`)
+  }
+}
+
+/** Also accepts the prototype of object literals from another realm, such as an iframe. */
+function isPlainPrototype(prototype: unknown): boolean {
+  return prototype === null || Object.getPrototypeOf(prototype) === null
+}
+
+/** Returns the path segment that leads to the child, such as `.name` or `[0]`. */
+function stepTo(parent: object, child: unknown): string {
+  for (const [key, value] of listEntries(parent)) {
+    if (value !== child && key !== child) {
+      continue
+    }
+
+    const isIdentifier = /^[a-z_$][\w$]*$/i.test(String(key))
+    if (isIdentifier) {
+      return `.${key}`
+    }
+
+    const needsQuotes = typeof key === 'string' && !Array.isArray(parent)
+    return `[${needsQuotes ? JSON.stringify(key) : String(key)}]`
+  }
+
+  return ''
+}
+
+function listEntries(parent: object): Iterable<[unknown, unknown]> {
+  if (parent instanceof Set) {
+    return [...parent].entries()
+  }
+
+  return parent instanceof Map ? parent : Object.entries(parent)
+}
