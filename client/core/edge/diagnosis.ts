@@ -37,7 +37,7 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   }
 
   if (!edge.isKnown) {
-    await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
+    await edge.fetchInfo().catch((problem: unknown) => recordRefusal(edge, problem))
   }
 
   // This request also records why the edge fails, so it is sent on either transport.
@@ -81,7 +81,7 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   return !hasAnswered
 }
 
-function noteRefusal(edge: Edge, problem: unknown): void {
+function recordRefusal(edge: Edge, problem: unknown): void {
   if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code)) {
     edge.refuse(problem)
   }

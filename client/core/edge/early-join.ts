@@ -1,8 +1,8 @@
 // Opens a room's socket while the core is still downloading, and buffers what arrives.
 //
-// This is not a second client: it reads no frame, and never retries. The room's ordinary connection
-// adopts the socket as its first attempt, and so handles every refusal. If the socket has been
-// abandoned by then, that connection opens its own.
+// This code reads no frames and never retries. The room's ordinary connection adopts the socket as
+// its first attempt, and so handles every refusal. If the socket has been abandoned by then, that
+// connection opens its own.
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
@@ -111,10 +111,17 @@ export class EarlyJoin {
     this.#subprotocols = subprotocols.join()
     this.#timer = setTimeout(() => this.abandon(), EARLY_JOIN_WAIT_MS)
 
+    this.#bufferEvents(opened)
+  }
+
+  #bufferEvents(opened: EarlySocket): void {
+    const { socket } = opened
     let bufferedBytes = 0
+
     socket.binaryType = 'arraybuffer'
     socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
       opened.messages.push({ data, receivedAtMs: nowMs() })
+
       const size = typeof data === 'string' ? data.length : data.byteLength
       bufferedBytes += MESSAGE_OVERHEAD_BYTES + size
 
@@ -148,9 +155,10 @@ export class EarlyJoins {
     }
 
     const edge = this.#edge
-    this.#byRoom.set(room, edge && new EarlyJoin(edge, room))
-
-    if (edge !== undefined) {
+    if (edge === undefined) {
+      this.#byRoom.set(room, undefined)
+    } else {
+      this.#byRoom.set(room, new EarlyJoin(edge, room))
       this.#onJoin(edge)
     }
   }

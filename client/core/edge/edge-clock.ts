@@ -26,7 +26,7 @@ const TOLERANCE_MS = 30_000
  */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it falls back on the device's clock. */
-const FIRST_ANSWER_MS = 1_000
+const FIRST_WAIT_MS = 1_000
 
 export class EdgeClock {
   readonly #edges: Pick<Edges, 'configured' | 'current'>
@@ -36,14 +36,19 @@ export class EdgeClock {
   /** How far the edge's clock was ahead of the device's clock at the last synchronization. */
   #skewMs = 0
   #ready: Promise<void> | undefined
-  #setting: Promise<void> | undefined
+  #synchronizing: Promise<void> | undefined
 
   constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
 
-    const stop = watchClock(() =>
-      this.#ready === undefined ? this.#apply() : void this.synchronize(),
-    )
+    const stop = watchClock(() => {
+      // The edge is contacted only once a feature has asked for its time.
+      if (this.#ready === undefined) {
+        this.#apply()
+      } else {
+        void this.synchronize()
+      }
+    })
 
     if (closed.aborted) {
       stop()
@@ -73,7 +78,8 @@ export class EdgeClock {
     }
 
     const hours = Math.round(Math.abs(this.#skewMs) / HOUR_MS)
-    return `the clock of this device is ${hours} hours ${this.#skewMs > 0 ? 'behind' : 'ahead of'} the edge's`
+    const direction = this.#skewMs > 0 ? 'behind' : 'ahead of'
+    return `the clock of this device is ${hours} hours ${direction} the edge's`
   }
 
   /** Calls the handler each time the clock has been set. */
@@ -82,31 +88,32 @@ export class EdgeClock {
   }
 
   /**
-   * Resolves when the clock has been set for the first time, or after `FIRST_ANSWER_MS` if the edge
+   * Resolves when the clock has been set for the first time, or after `FIRST_WAIT_MS` if the edge
    * has not responded.
    */
   ready(): Promise<void> {
-    this.#ready ??= withDeadline(this.synchronize(), FIRST_ANSWER_MS, () => {})
+    this.#ready ??= withDeadline(this.synchronize(), FIRST_WAIT_MS, () => {})
     return this.#ready
   }
 
   /** Requests the edge's time. Resolves even if the edge does not respond. */
   synchronize(): Promise<void> {
-    this.#setting ??= this.#requestTime().then(() => {
-      this.#setting = undefined
+    this.#synchronizing ??= this.#requestTime().then(() => {
+      this.#synchronizing = undefined
       this.#apply()
     })
 
-    return this.#setting
+    return this.#synchronizing
   }
 
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
+    const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
 
     // If the request fails, `edge.problem` records the error, and the last known correction still
     // applies.
-    const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
+    const info = await request?.catch(() => undefined)
     if (info?.dateMs !== undefined) {
       this.#skewMs = info.dateMs - wallClockMs()
     }

@@ -102,18 +102,19 @@ export async function readEdgeInfo(
   }
 
   // A refusal without Waypost's error body must come from some other server.
-  const isEdgeError = edgeErrorOf(parseJson(text)).message !== undefined
+  const body = parseJson(text)
+  const isEdgeError = edgeErrorOf(body).message !== undefined
   if (!response.ok && (isEdgeError || isTemporaryStatus(response.status))) {
     throw responseError(url, response.status, text)
   }
 
-  const info = parseInfo(parseJson(text), url)
+  const info = parseInfo(body, url)
   edge.client.storage ??= memoryStorage()
 
   if (info.others.length > 0) {
-    await edge.client.storage
-      .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
-      .catch(failures.reporter('storing the list of edges'))
+    const list = utf8(JSON.stringify(info.others))
+    const changes = new Map([[otherEdgesKey(url, network), list]])
+    await edge.client.storage.commit(changes).catch(failures.reporter('storing the list of edges'))
   }
 
   return info
@@ -125,9 +126,9 @@ export async function readOtherEdges(
   { network, storage, failures }: EdgeAddress['client'],
 ): Promise<readonly string[]> {
   const bytes = await storage
-    ?.get(othersKey(url, network))
+    ?.get(otherEdgesKey(url, network))
     .catch(failures.reporter('reading the list of edges'))
-  return othersIn(parseJson(new TextDecoder().decode(bytes)), url)
+  return parseOtherEdges(parseJson(new TextDecoder().decode(bytes)), url)
 }
 
 /**
@@ -140,7 +141,8 @@ export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
   }
 
   const { protocol, origin } = new URL(text)
-  return protocol === 'https:' || (protocol === 'http:' && !isSecure) ? `${origin}/` : undefined
+  const isAllowed = protocol === 'https:' || (protocol === 'http:' && !isSecure)
+  return isAllowed ? `${origin}/` : undefined
 }
 
 export interface EdgeError {
@@ -156,8 +158,9 @@ export interface EdgeError {
 
 /** Reads the error from the parsed JSON body of an edge's response. */
 export function edgeErrorOf(body: unknown): EdgeError {
-  const { code, message, retryAfterMs } =
-    (body as { error?: Record<string, unknown> } | null)?.error ?? {}
+  const error = (body as { error?: Record<string, unknown> } | null)?.error
+  const { code, message, retryAfterMs } = error ?? {}
+
   return {
     code: typeof code === 'string' ? code : undefined,
     message: typeof message === 'string' ? message : undefined,
@@ -187,14 +190,13 @@ export function responseError({ origin }: URL, status: number, text: string): Wa
     return new WaypostError('quota', quota, { cause: 'quota' })
   }
 
-  const fallback = `${origin} answers with status ${status}${isTemporaryStatus(status) ? '; try again later' : ''}`
-  return refusalError(
-    isTemporaryStatus(status) ? 'edge-unreachable' : 'not-allowed',
-    message ?? fallback,
-    {
-      cause: code,
-    },
-  )
+  const problem = `${origin} answers with status ${status}`
+  if (isTemporaryStatus(status)) {
+    const explanation = message ?? `${problem}; try again later`
+    return refusalError('edge-unreachable', explanation, { cause: code })
+  }
+
+  return refusalError('not-allowed', message ?? problem, { cause: code })
 }
 
 /** Like `edgeErrorOf`, but reads the body from a copy of the response. */
@@ -207,7 +209,7 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
   return edgeErrorOf(parseJson(text))
 }
 
-const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
+const otherEdgesKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 function parseInfo(body: unknown, url: URL): EdgeInfo {
   const {
@@ -245,8 +247,8 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
     reportEveryMs: Number(reportEveryMs) || 0,
     traceSample: Number(traceSample) || 0,
     region: isRegion(region) ? region : '',
-    others: othersIn(relays, url),
-    dateMs: dateIn(body as { challenge?: unknown }),
+    others: parseOtherEdges(relays, url),
+    dateMs: parseEdgeTime(body as { challenge?: unknown }),
   }
 }
 
@@ -254,7 +256,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
  * Reads the edge's time from the pass challenge, which is freshly generated and timestamped for
  * every response.
  */
-function dateIn({ challenge }: { challenge?: unknown }): number | undefined {
+function parseEdgeTime({ challenge }: { challenge?: unknown }): number | undefined {
   const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
   return bytes && readChallenge(bytes)?.timeMs
 }
@@ -266,16 +268,20 @@ function isRegion(region: unknown): region is string {
 }
 
 /** Skips entries that are not the URL of another edge. */
-function othersIn(list: unknown, own: URL): string[] {
-  const urls = (Array.isArray(list) ? list : []).map((one: unknown) =>
-    edgeUrl(
-      typeof one === 'string' ? one : (one as { url?: unknown } | null)?.url,
-      own.protocol === 'https:',
-    ),
-  )
+function parseOtherEdges(list: unknown, own: URL): string[] {
+  const entries: unknown[] = Array.isArray(list) ? list : []
+  const isSecure = own.protocol === 'https:'
+  const others = new Set<string>()
 
-  const others = urls.filter((url) => url !== undefined && url !== `${own.origin}/`) as string[]
-  return [...new Set(others)].slice(0, DISCOVERED_EDGES_MAX)
+  for (const entry of entries) {
+    const text = typeof entry === 'string' ? entry : (entry as { url?: unknown } | null)?.url
+    const url = edgeUrl(text, isSecure)
+    if (url !== undefined && url !== `${own.origin}/`) {
+      others.add(url)
+    }
+  }
+
+  return [...others].slice(0, DISCOVERED_EDGES_MAX)
 }
 
 function parseJson(text: string): unknown {

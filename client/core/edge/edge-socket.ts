@@ -23,8 +23,7 @@ import {
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EarlyJoin } from './early-join.ts'
-import type { Edge } from './edge.ts'
-import { loadRequests } from './edge.ts'
+import { type Edge, loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
 import { refusalError } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -60,7 +59,7 @@ export interface EdgeSocketOptions {
 }
 
 /** The WebSocket close code for a connection that broke or could not be opened. */
-const ABNORMAL = 1006
+const CLOSE_ABNORMAL = 1006
 
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. */
@@ -86,7 +85,7 @@ export class EdgeSocket {
    * This socket's key in `Edge.rejections`. Undefined for a room or topic that the application
    * opened itself.
    */
-  readonly #work: string | undefined
+  readonly #rejectionKey: string | undefined
 
   constructor(options: EdgeSocketOptions) {
     this.#options = options
@@ -94,9 +93,9 @@ export class EdgeSocket {
 
     const { path, room } = options
     if (room === undefined) {
-      this.#work = path
+      this.#rejectionKey = path
     } else if (isReservedName(room)) {
-      this.#work = room.split('/', 2).join('/')
+      this.#rejectionKey = room.split('/', 2).join('/')
     }
   }
 
@@ -115,14 +114,13 @@ export class EdgeSocket {
     this.#closeError = error
   }
 
-  /**
-   * Opens a socket. `offered` lists the WebSocket subprotocols, which carry the hello and the pass.
-   */
-  open(socket: number, offered: string[]): void {
+  /** Opens a socket. The subprotocols carry the hello and the pass. */
+  open(socket: number, subprotocols: string[]): void {
     const { path, earlyJoin, dispatch } = this.#options
     const url = this.edge.socketAddress(path)
 
-    const early = earlyJoin?.adopt(this.edge, offered)
+    // An early socket that we cannot adopt may still reach the room before this one.
+    const early = earlyJoin?.adopt(this.edge, subprotocols)
     if (earlyJoin !== undefined && early === undefined && this.#isFirstSocket) {
       dispatch({ kind: 'preceded' })
     }
@@ -134,7 +132,7 @@ export class EdgeSocket {
         this.#closeError = closeError(this.edge, code, reason)
       }
 
-      this.#isSilent &&= code === ABNORMAL
+      this.#isSilent &&= code === CLOSE_ABNORMAL
       dispatch({ kind: 'socketClosed', socket, code, reason })
     }
 
@@ -143,20 +141,14 @@ export class EdgeSocket {
     try {
       this.#socket =
         early?.socket ??
-        this.edge.tunnel?.open(url, offered) ??
-        this.edge.openWebSocket(url, offered)
+        this.edge.tunnel?.open(url, subprotocols) ??
+        this.edge.openWebSocket(url, subprotocols)
     } catch (cause) {
       // The page forbids the socket, for example by its content security policy. We report that to
       // the machine as a failed connection.
-      this.#admissionError = new WaypostError(
-        'edge-unreachable',
-        `could not open a WebSocket: ${cause}`,
-        {
-          cause,
-        },
-      )
-
-      queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
+      const problem = `could not open a WebSocket: ${cause}`
+      this.#admissionError = new WaypostError('edge-unreachable', problem, { cause })
+      queueMicrotask(() => closed({ code: CLOSE_ABNORMAL, reason: '' }))
       return
     }
 
@@ -167,12 +159,8 @@ export class EdgeSocket {
       this.#isSilent = false
 
       if (typeof data !== 'string') {
-        return dispatch({
-          kind: 'socketMessage',
-          socket,
-          bytes: new Uint8Array(data),
-          receivedAtMs,
-        })
+        const bytes = new Uint8Array(data)
+        return dispatch({ kind: 'socketMessage', socket, bytes, receivedAtMs })
       }
 
       dispatch({ kind: 'socketText', socket, text: data })
@@ -185,6 +173,7 @@ export class EdgeSocket {
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => received(data)
     this.#socket.onclose = closed
 
+    // Replay what the early socket has received so far.
     for (const { data, receivedAtMs } of early?.messages ?? []) {
       received(data, receivedAtMs)
     }
@@ -248,11 +237,12 @@ export class EdgeSocket {
       edges.socketChanged(true)
     }
 
-    this.#closeError = this.edge.problem = undefined
+    this.#closeError = undefined
+    this.edge.problem = undefined
 
     // The edge has admitted the user to a room or topic, so the user may have signed in since an
     // earlier refusal.
-    if (before === 'none' && this.#work === undefined) {
+    if (before === 'none' && this.#rejectionKey === undefined) {
       edges.forgetRefusal()
     }
 
@@ -286,12 +276,10 @@ export class EdgeSocket {
       edges.events.emit('wrongUser')
     }
 
-    if (
-      reason === 'not-allowed' &&
-      this.#work !== undefined &&
-      this.#closeError instanceof WaypostError
-    ) {
-      this.edge.rejections.set(this.#work, this.#closeError)
+    const key = this.#rejectionKey
+    const error = this.#closeError
+    if (reason === 'not-allowed' && key !== undefined && error instanceof WaypostError) {
+      this.edge.rejections.set(key, error)
     }
   }
 
@@ -315,7 +303,7 @@ export class EdgeSocket {
     this.edge = edge
     this.#isSilent = false
 
-    const rejection = edge.rejections.get(this.#work ?? '')
+    const rejection = edge.rejections.get(this.#rejectionKey ?? '')
     try {
       await edge.diagnosis
 
@@ -323,15 +311,18 @@ export class EdgeSocket {
         throw rejection
       }
 
-      const pass = await (earlyJoin?.edge === edge && !earlyJoin.isOver
-        ? earlyJoin.pass
-        : edge.passWithToken(needsPass ? { signal } : { room, signal }, room, earlyJoin ?? this))
+      const canUseEarlyPass = earlyJoin?.edge === edge && !earlyJoin.isOver
+      const passOptions = needsPass ? { signal } : { room, signal }
+      const pass = canUseEarlyPass
+        ? await earlyJoin.pass
+        : await edge.passWithToken(passOptions, room, earlyJoin ?? this)
 
       if (signal.aborted) {
         return
       }
 
-      this.#admission = this.#admissionError = undefined
+      this.#admission = undefined
+      this.#admissionError = undefined
       dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
       earlyJoin?.abandon()
@@ -341,19 +332,23 @@ export class EdgeSocket {
       }
 
       this.#admissionError = error
-
-      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from
-      // WebCrypto, would recur on every retry.
-      const isTemporary =
-        error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
-
-      // Another edge may admit a client that this edge refuses, but failover cannot help if the
-      // application itself refuses the user.
-      const isFinal =
-        error === rejection ||
-        (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
-      dispatch({ kind: 'noPass', isPermanent: isFinal })
+      dispatch({ kind: 'noPass', isPermanent: error === rejection || this.#isPermanent(error) })
     }
+  }
+
+  /** Returns true if another attempt to obtain a pass and a token would fail in the same way. */
+  #isPermanent(error: unknown): boolean {
+    // Network failures have the code `edge-unreachable`. Other exceptions, such as those from
+    // WebCrypto, would recur on every retry.
+    if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
+      return false
+    }
+
+    // Another edge may admit a client that this edge refuses, but failover cannot help if the
+    // application itself refuses the user.
+    const { edges, room } = this.#options
+    const hasOtherEdges = edges.status !== undefined
+    return !hasOtherEdges || error === this.edge.client.tokens?.problem(room)
   }
 
   #send(message: Uint8Array<ArrayBuffer> | string): void {
@@ -378,6 +373,9 @@ export class EdgeSocket {
 
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+  if (refusal === undefined) {
+    return undefined
+  }
 
   // A close reason consists of the refusal's name, optionally followed by a space and an
   // explanation.
@@ -391,9 +389,8 @@ function closeError({ url }: Edge, code: number, reason: string): WaypostError |
     return new WaypostError(refusal, reason.replace(' ', ': '))
   }
 
-  // The explanation of a refused pass is a challenge.
-  const text =
-    (!refusal?.startsWith('pass') && explanation) ||
-    `${url.origin} closed the connection: ${refusal}; try again later`
-  return refusal && refusalError('edge-unreachable', text)
+  // The explanation of a refused pass is a challenge, which is not meant for people.
+  const isReadable = explanation !== '' && !refusal.startsWith('pass')
+  const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
+  return refusalError('edge-unreachable', isReadable ? explanation : fallback)
 }

@@ -76,7 +76,7 @@ export interface PassOptions {
 /**
  * We stop using a pass this long before it expires, so that it cannot expire during a slow join.
  */
-const MARGIN_MS = 300_000
+const EXPIRY_MARGIN_MS = 300_000
 
 /**
  * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to
@@ -118,7 +118,7 @@ export class Edge {
   readonly rejections = new Map<string, WaypostError>()
   client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
-  #held: HeldPass | undefined
+  #pass: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
   #restored: Promise<void> | undefined
   /** The edge's last challenge, as base64url. The next request for a pass must answer it. */
@@ -171,25 +171,33 @@ export class Edge {
    * with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
-    this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
+    this.#restored ??= this.client.passes?.get(this.#storageKey).then((stored) => {
+      if (stored !== undefined) {
+        this.#setPass(stored)
+      }
+    })
     await this.#restored
 
     if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) {
       throw this.#refusal.error
     }
 
-    if (this.#held !== undefined && Date.now() < this.#held.untilMs) {
-      return this.#held.pass
+    if (this.#pass !== undefined && Date.now() < this.#pass.untilMs) {
+      return this.#pass.pass
     }
 
     if (room !== undefined) {
       return toBase64url(await this.signRequest({ room, signal }))
     }
 
-    return (await loadRequests()).sharedPass(this, signal)
+    const { sharedPass } = await loadRequests()
+    return sharedPass(this, signal)
   }
 
-  /** Resolves to all that admits a socket. `socket` is the same object for each of its attempts. */
+  /**
+   * Resolves to the credentials for a socket: the pass, followed by the token if there is one.
+   * `socket` must be the same object for each attempt of one socket.
+   */
   async passWithToken(options: PassOptions, room: string | undefined, socket: object) {
     const parts = await Promise.all([this.pass(options), this.client.tokens?.fresh(room, socket)])
     return parts.join('')
@@ -224,7 +232,7 @@ export class Edge {
   /** Stores a new pass from the edge. The pass is opaque to the client. */
   renewed(pass: string): void {
     // We compute the expiry from the pass's lifetime, because our clock may differ from the edge's.
-    this.#hold({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - MARGIN_MS })
+    this.#setPass({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - EXPIRY_MARGIN_MS })
     this.#storePass()
   }
 
@@ -235,11 +243,12 @@ export class Edge {
   refused(pass: string, challenge = ''): void {
     this.#challenge = challenge
 
-    if (this.#held?.pass !== pass.split('.')[0]) {
+    const [passWithoutToken] = pass.split('.')
+    if (this.#pass?.pass !== passWithoutToken) {
       return
     }
 
-    this.#held = undefined
+    this.#pass = undefined
     this.#storePass()
   }
 
@@ -256,7 +265,7 @@ export class Edge {
 
   /** True if this URL has behaved like a Waypost edge before. */
   get isKnown(): boolean {
-    return !!(this.info ?? this.#held)
+    return this.info !== undefined || this.#pass !== undefined
   }
 
   /**
@@ -270,9 +279,9 @@ export class Edge {
     // The response includes a ticket for reporting direct connection attempts, which is valid only
     // for this endpoint.
     address.searchParams.set('tab', identity.connectionId)
-    const answer = (this.client.fetch ?? fetch)(address, {
-      signal: AbortSignal.any([signal, closed]),
-    })
+
+    const send = this.client.fetch ?? fetch
+    const answer = send(address, { signal: AbortSignal.any([signal, closed]) })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
 
     const { readEdgeInfo } = await loadRequests()
@@ -296,16 +305,19 @@ export class Edge {
 
   #storePass(): void {
     const { passes, failures } = this.client
-    passes?.set(this.#name, this.#held).catch(failures.reporter('storing a pass'))
+    passes?.set(this.#storageKey, this.#pass).catch(failures.reporter('storing a pass'))
   }
 
-  #hold(held: HeldPass): void {
-    this.#held = held
-    const leftMs = held.untilMs + MARGIN_MS - Date.now()
-    this.renewAtMs = nowMs() + leftMs - PASS_RENEWAL_MS * (1 - Math.random() / 2)
+  #setPass(held: HeldPass): void {
+    this.#pass = held
+
+    // The jitter keeps clients that joined together from renewing together.
+    const expiresInMs = held.untilMs + EXPIRY_MARGIN_MS - Date.now()
+    const leadMs = PASS_RENEWAL_MS * (1 - Math.random() / 2)
+    this.renewAtMs = nowMs() + expiresInMs - leadMs
   }
 
-  get #name(): string {
+  get #storageKey(): string {
     return `${this.url.href} ${this.client.network}`
   }
 }

@@ -64,7 +64,8 @@ export class Edges {
 
   /** `first` is the edge of the first URL, if it has already been used for an early join. */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
-    if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length) {
+    const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
+    if (urls.length > EDGES_MAX || hasDuplicates) { href }) => href)).size < urls.length) {
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
     }
 
@@ -147,7 +148,7 @@ export class Edges {
     }
 
     if (outcome === 'accepted') {
-      // If the request fails, `edge.problem` records the error.
+      // This stores the edge's list of fallbacks. If it fails, `edge.problem` records the error.
       if (this.client.isPersistent) {
         edge.fetchInfo().catch(() => {})
       }

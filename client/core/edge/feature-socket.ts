@@ -85,7 +85,7 @@ export class FeatureSocket {
 
   /** Without `edge`, the socket follows the edge in use. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
-    const { path, room, scope, subprotocols = (pass) => joinOffer(edges, pass) } = options
+    const { path, room, scope, subprotocols = (pass) => defaultSubprotocols(edges, pass) } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
     const socket = new EdgeSocket({
       edges,
@@ -126,6 +126,7 @@ export class FeatureSocket {
       },
     })
 
+    // The runner provides the timer, and keeps inputs in order. Effects use the callbacks above.
     const machine = {
       receive: (input: Input, atMs: number) => {
         this.#receive(input, atMs)
@@ -166,12 +167,8 @@ export class FeatureSocket {
    */
   errorOf(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
-    return roomErrorOf(
-      reason,
-      room ?? path.slice(path.lastIndexOf('/') + 1),
-      this.cause,
-      this.#socket.edge.url,
-    )
+    const name = room ?? path.slice(path.lastIndexOf('/') + 1)
+    return roomErrorOf(reason, name, this.cause, this.#socket.edge.url)
   }
 
   /** Starts connecting. Later calls do nothing. */
@@ -248,42 +245,50 @@ export class FeatureSocket {
 
   #receive(input: Input, atMs: number): void {
     const connection = this.#connection
-    if (input.kind === 'wake') {
-      return connection.wake(atMs)
-    }
 
-    if (input.kind === 'reconnect') {
-      return this.isAccepted ? connection.renew(atMs) : undefined
-    }
+    switch (input.kind) {
+      case 'wake':
+        return connection.wake(atMs)
 
-    if (input.kind === 'sent') {
-      return this.isAccepted
-        ? connection.sent(atMs + Math.floor(input.bytes / SLOW_BYTES_PER_MS))
-        : undefined
-    }
+      case 'reconnect':
+        if (this.isAccepted) {
+          connection.renew(atMs)
+        }
+        return
 
-    if (
-      input.kind === 'socketText' &&
-      input.text === KEEP_ALIVE_PONG &&
-      input.socket === connection.socket
-    ) {
-      const pingedAtMs = this.#pingsAtMs.shift()
-      if (pingedAtMs !== undefined) {
-        this.#options.answered?.(pingedAtMs)
-      }
-    }
+      case 'sent':
+        if (this.isAccepted) {
+          const transferMs = Math.floor(input.bytes / SLOW_BYTES_PER_MS)
+          connection.sent(atMs + transferMs)
+        }
+        return
 
-    if (input.kind !== 'socketMessage') {
-      return connection.receive(input, atMs)
-    }
+      case 'socketMessage':
+        if (connection.received(input.socket)) {
+          this.#options.received(input.bytes)
+        }
+        return
 
-    if (connection.received(input.socket)) {
-      this.#options.received(input.bytes)
+      case 'socketText':
+        if (input.text === KEEP_ALIVE_PONG && input.socket === connection.socket) {
+          this.#onPong()
+        }
+        return connection.receive(input, atMs)
+
+      default:
+        return connection.receive(input, atMs)
+    }
+  }
+
+  #onPong(): void {
+    const pingedAtMs = this.#pingsAtMs.shift()
+    if (pingedAtMs !== undefined) {
+      this.#options.answered?.(pingedAtMs)
     }
   }
 }
 
-function joinOffer({ client }: Edges, pass: string): string[] {
+function defaultSubprotocols({ client }: Edges, pass: string): string[] {
   const { bytes: peer, sessionSecret: session } = client.identity
   return joinSubprotocols(
     { kind: 'join', version: WIRE_VERSION, peer, session, hello: NO_BYTES, metadata: NO_BYTES },

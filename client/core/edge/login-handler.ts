@@ -43,7 +43,7 @@ export async function answerTo({ response, signal, cancel }: SentRequest): Promi
     return await orAborted(answer, signal)
   } catch (cause) {
     cancel?.throwIfAborted()
-    throw cause instanceof WaypostError ? cause : failure(cause)
+    throw cause instanceof WaypostError ? cause : handlerError(cause)
   }
 }
 
@@ -56,8 +56,12 @@ async function readAnswer(response: Response): Promise<LoginAnswer> {
   const { ok, status } = response
   const body: Partial<LoginGrant & LoginRefusal> | null = await response.json().catch(() => null)
 
-  if (status === 401 || status === 204) {
-    return status === 204 ? 'done' : 'signed-out'
+  if (status === 204) {
+    return 'done'
+  }
+
+  if (status === 401) {
+    return 'signed-out'
   }
 
   if (status === 403) {
@@ -86,7 +90,7 @@ async function readAnswer(response: Response): Promise<LoginAnswer> {
   return body as LoginGrant
 }
 
-function failure(cause: unknown): WaypostError {
+function handlerError(cause: unknown): WaypostError {
   // Without a network, this is merely the first request that fails.
   if (globalThis.navigator?.onLine === false) {
     return new WaypostError('edge-unreachable', 'this device is offline', { cause })

@@ -74,7 +74,12 @@ export function sendFirstRequestOfPage(
   options: ConnectOptions,
 ): FirstRequest | undefined {
   const storage = pageStorage()
-  return storage && sendFirstRequest(auth, options, storage.getItem(lastUserKey(auth)) ?? undefined)
+  if (!storage) {
+    return undefined
+  }
+
+  const lastUserId = storage.getItem(lastUserKey(auth)) ?? undefined
+  return sendFirstRequest(auth, options, lastUserId)
 }
 
 export function pageStorage(): Storage | undefined {

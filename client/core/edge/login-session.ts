@@ -54,7 +54,7 @@ export class LoginSession implements Login, TokenProvider {
     this.userId = userId
 
     if (grant !== undefined) {
-      this.#keep(grant)
+      this.#storeGrant(grant)
     }
   }
 
@@ -133,7 +133,7 @@ export class LoginSession implements Login, TokenProvider {
   async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
     const answer = await askHandler(this.#auth, { ...request, userId: this.userId }, signal)
     if (typeof answer !== 'string' && answer.userId === this.userId) {
-      this.#keep(answer)
+      this.#storeGrant(answer)
       return answer
     }
 
@@ -164,7 +164,7 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   async signOut(leave: () => Promise<unknown>): Promise<void> {
-    // The caller closes the client once it has deleted the user's data.
+    // This keeps `#end` from closing the client. The caller does that after deleting the data.
     this.isSigningOut = true
 
     try {
@@ -239,7 +239,7 @@ export class LoginSession implements Login, TokenProvider {
     return { secret: () => secretIn(grant), abandoned: grant.abandonedSecrets ?? [] }
   }
 
-  #keep({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
+  #storeGrant({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
     this.grant = grant
     this.#grantedAtMs = leaseClockMs()
     this.#failure = undefined

@@ -26,8 +26,11 @@ const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinMo
 const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
 /** The HTTP request that opened each WebSocket. */
 const upgrades = new WeakMap<object, object>()
-const noteSocket = ({ request, socket }: RequestEvent) => void tcpSockets.set(request, socket)
 let isSubscribed = false
+
+function recordTcpSocket({ request, socket }: RequestEvent): void {
+  tcpSockets.set(request, socket)
+}
 
 export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
   if (channels === undefined) {
@@ -35,10 +38,10 @@ export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
   }
 
   if (!isSubscribed) {
-    channels.subscribe('undici:client:sendHeaders', noteSocket)
+    channels.subscribe('undici:client:sendHeaders', recordTcpSocket)
+    isSubscribed = true
   }
 
-  isSubscribed = true
   let upgrade = {}
   const noteRequest = ({ request }: RequestEvent) => {
     upgrade = request
@@ -63,14 +66,20 @@ export function closeWebSocket(
   code?: number,
 ): void {
   // Closing a socket that is still connecting aborts its request, which is enough.
-  const tcp =
-    socket.readyState === WebSocket.CONNECTING
-      ? undefined
-      : tcpSockets.get(upgrades.get(socket) ?? {})
-  socket.close(code)
+  const isConnecting = socket.readyState === WebSocket.CONNECTING
+  const upgrade = upgrades.get(socket)
+  const tcp = upgrade && tcpSockets.get(upgrade)
 
-  const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
-  if (tcp !== undefined) {
-    ;(setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
+  socket.close(code)
+  if (isConnecting || tcp === undefined) {
+    return
   }
+
+  const destroyIfOpen = () => {
+    if (socket.readyState !== WebSocket.CLOSED) {
+      tcp.destroy()
+    }
+  }
+  const timer = setTimeout(destroyIfOpen, CLOSE_TIMEOUT_MS) as { unref?(): void }
+  timer.unref?.()
 }

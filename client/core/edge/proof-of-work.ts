@@ -145,13 +145,15 @@ async function solveInWorker(
  * Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker keep
  * running for two seconds after it has been terminated.
  */
-function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher): void {
+function workerLoop(block: typeof sha256Block, createSearcher: typeof nonceSearcher): void {
   addEventListener('message', (event: MessageEvent<ProofOfWorkTask>) => {
     const { challenge, binding, bits, puzzles } = event.data
-    const searcher = searcherOf(block(), challenge, binding, bits, puzzles)
+    const searcher = createSearcher(block(), challenge, binding, bits, puzzles)
+    const triesPerTurn = 16_384
+
     const turns = new MessageChannel()
     turns.port1.onmessage = () => {
-      if (searcher.step(16_384)) {
+      if (searcher.step(triesPerTurn)) {
         postMessage(searcher.proofOfWork())
       } else {
         turns.port2.postMessage(null)

@@ -55,20 +55,16 @@ export function roomErrorOf(
 
   // If there are several edges, a refusal by one of them is not final.
   if (reason === 'unreachable') {
-    return new WaypostError(
-      'edge-unreachable',
-      `could not connect to ${edge}${known ? `: ${known.message}` : ''}`,
-      { cause, ...(known && { hint: known.hint }) },
-    )
+    const problem = `could not connect to ${edge}`
+    return known === undefined
+      ? new WaypostError('edge-unreachable', problem, { cause })
+      : new WaypostError('edge-unreachable', `${problem}: ${known.message}`, { cause, hint: known.hint })
   }
 
   // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
   // which of these happened.
-  if (
-    ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason) &&
-    known &&
-    !isTemporary
-  ) {
+  const isRefusal = ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason)
+  if (isRefusal && known !== undefined && !isTemporary) {
     return known
   }
 
@@ -76,7 +72,7 @@ export function roomErrorOf(
     return deviceError(cause)
   }
 
-  const { code, message } = ENDS[reason] ?? {
+  const { code, message } = END_ERRORS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
   }
@@ -88,7 +84,7 @@ export function roomErrorOf(
  * Reasons that are not listed here are refusals by the edge. Their error message simply includes
  * the refusal's name.
  */
-const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
+const END_ERRORS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {

@@ -50,7 +50,7 @@ export class Tokens implements TokenProvider {
   /** Called when `loginError` changes. */
   onChange = () => {}
   readonly #source: TokenSource
-  readonly #last = new Map<string | undefined, string>()
+  readonly #latest = new Map<string | undefined, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
   readonly #calls = new Map<string | undefined, Promise<string>>()
   /** Why the last call failed. Cleared when a call succeeds. */
@@ -68,11 +68,11 @@ export class Tokens implements TokenProvider {
   }
 
   async cached(room?: string): Promise<string> {
-    return this.#last.get(applicationRoom(room)) ?? this.fresh(room)
+    return this.#latest.get(tokenScope(room)) ?? this.fresh(room)
   }
 
   async fresh(name?: string): Promise<string> {
-    const room = applicationRoom(name)
+    const room = tokenScope(name)
     this.#closing.signal.throwIfAborted()
 
     const failure = this.#failures.get(room)
@@ -90,11 +90,13 @@ export class Tokens implements TokenProvider {
    * explain timeouts.
    */
   problem(name?: string): WaypostError | undefined {
-    const room = applicationRoom(name)
-    return (
-      this.#failures.get(room) ??
-      (this.#calls.has(room) ? failed('it has not answered') : undefined)
-    )
+    const room = tokenScope(name)
+    const failure = this.#failures.get(room)
+    if (failure === undefined && this.#calls.has(room)) {
+      return tokenError('it has not answered')
+    }
+
+    return failure
   }
 
   /**
@@ -114,31 +116,31 @@ export class Tokens implements TokenProvider {
 
   async #call(room: string | undefined): Promise<string> {
     const { signal } = this.#closing
+    const onTimeout = () => {
+      throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
+    }
+
     try {
-      const token = await withDeadline(
-        orAborted(this.#read(room), signal),
-        TOKEN_TIMEOUT_MS,
-        () => {
-          throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
-        },
-      )
+      const reading = orAborted(this.#read(room), signal)
+      const token = await withDeadline(reading, TOKEN_TIMEOUT_MS, onTimeout)
 
       const suffix = tokenSuffix(token)
-      this.#last.set(room, suffix)
+      this.#latest.set(room, suffix)
       this.#failures.delete(room)
       this.#setLoginError(undefined)
 
       return suffix
     } catch (cause) {
       signal.throwIfAborted()
+
       const isRefusal = cause instanceof WaypostError && cause.code === 'not-allowed'
       const error = isRefusal
         ? cause
-        : failed((cause as Error | undefined)?.message ?? cause, { cause })
+        : tokenError((cause as Error | undefined)?.message ?? cause, { cause })
       this.#failures.set(room, error)
 
       if (isRefusal) {
-        this.#last.delete(room)
+        this.#latest.delete(room)
       }
 
       if (error.cause instanceof Response && error.cause.status === 401) {
@@ -150,7 +152,9 @@ export class Tokens implements TokenProvider {
   }
 
   #setLoginError(cause: WaypostError | undefined): void {
-    if (!cause === !this.loginError) {
+    const hadError = this.loginError !== undefined
+    const hasError = cause !== undefined
+    if (hasError === hadError) {
       return
     }
 
@@ -162,10 +166,10 @@ export class Tokens implements TokenProvider {
 
   async #read(room: string | undefined): Promise<string> {
     const document = documentOf(room)
-    const answer = await (document === undefined
-      ? this.#source(room)
-      : this.#source(undefined, document))
-    const token = answer instanceof Response ? await tokenIn(answer) : answer
+    const answer =
+      document === undefined ? await this.#source(room) : await this.#source(undefined, document)
+
+    const token = answer instanceof Response ? await readToken(answer) : answer
     if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX) {
       throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
     }
@@ -174,7 +178,7 @@ export class Tokens implements TokenProvider {
   }
 }
 
-async function tokenIn(response: Response): Promise<string> {
+async function readToken(response: Response): Promise<string> {
   const { ok, status } = response
   if (ok) {
     return response.text()
@@ -192,7 +196,7 @@ async function tokenIn(response: Response): Promise<string> {
   })
 }
 
-function failed(why: unknown, options?: ErrorOptions): WaypostError {
+function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
   // Without a network, `token()` is merely the first request that fails.
   if (globalThis.navigator?.onLine === false) {
     return new WaypostError('edge-unreachable', 'this device is offline', options)
@@ -202,8 +206,8 @@ function failed(why: unknown, options?: ErrorOptions): WaypostError {
   return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }
 
-function applicationRoom(room: string | undefined): string | undefined {
-  return room === undefined || (isReservedName(room) && documentOf(room) === undefined)
-    ? undefined
-    : room
+/** Returns the room or document that has its own token, or undefined for the shared token. */
+function tokenScope(room: string | undefined): string | undefined {
+  const isFeatureRoom = room !== undefined && isReservedName(room) && documentOf(room) === undefined
+  return isFeatureRoom ? undefined : room
 }

@@ -61,6 +61,7 @@ export class TunnelSocket {
     }
 
     if ('key' in event) {
+      // The edge has opened its end of the socket.
       this.#isOpenAtEdge = true
       this.readyState = this.isWanted ? WebSocket.OPEN : WebSocket.CLOSING
       void this.#flush()

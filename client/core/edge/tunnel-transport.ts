@@ -11,7 +11,7 @@ import type { EdgeAddress } from './edge-info.ts'
 import { Tunnel } from './tunnel.ts'
 import { TunnelSocket } from './tunnel-socket.ts'
 
-/** The bounds of the backoff between probes. A short fault is soon over, and a proxy stays. */
+/** The backoff between probes. It starts low, because the cause may be just a short fault. */
 const PROBE_BASE_MS = 1_000
 const PROBE_MAX_MS = 60_000
 /** With more tunnels than this, the sockets of a mostly empty one move to the newest. */
@@ -95,7 +95,8 @@ export class TunnelTransport {
 
     this.#state = 'probing'
 
-    if (!(await this.#webSockets.probe())) {
+    const isRestored = await this.#webSockets.probe()
+    if (!isRestored) {
       this.#state = 'blocked'
       this.#probeAtMs = nowMs() + backoffMs(this.#failedProbes++, PROBE_BASE_MS, PROBE_MAX_MS)
       return

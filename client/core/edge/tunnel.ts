@@ -124,8 +124,12 @@ export class Tunnel {
 
   #dispatch(line: string): void {
     const event = decodeEvent(line)
-    const socket = this.#sockets[event?.socket ?? -1]
-    if (event?.socket === undefined || socket === undefined) {
+    if (event?.socket === undefined) {
+      return this.#end()
+    }
+
+    const socket = this.#sockets[event.socket]
+    if (socket === undefined) {
       return this.#end()
     }
 

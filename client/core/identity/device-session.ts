@@ -17,11 +17,16 @@ import type { Storage } from './storage.ts'
 /** How many page loads a device has in which to open an agreement that has given it a vote. */
 export const RECENT_CONNECTIONS_MAX = 500
 
-const COUNT = 'connections/count'
-const RECENT = 'connections/recent/'
-const NAMED = 'connections/named/'
+const COUNT_KEY = 'connections/count'
+const RECENT_FOLDER = 'connections/recent/'
+const NAMED_FOLDER = 'connections/named/'
 
-const isOfOriginal = (connectionId: string) => (fromBase64url(connectionId)?.[0] ?? 0x80) < 0x80
+const FIRST_BIT = 0x80
+
+function belongsToOriginalDevice(connectionId: string): boolean {
+  const firstByte = fromBase64url(connectionId)?.[0]
+  return firstByte !== undefined && firstByte < FIRST_BIT
+}
 
 export async function withDeviceSession(
   suite: Suite,
@@ -29,13 +34,14 @@ export async function withDeviceSession(
   isOriginal: boolean,
   storage: Storage,
 ): Promise<Identity> {
+  // Draw sessions until the first bit of the connection id is right.
   let identity = await withSession(suite, peer)
-  while (isOfOriginal(identity.connectionId) !== isOriginal) {
+  while (belongsToOriginalDevice(identity.connectionId) !== isOriginal) {
     identity = await withSession(suite, peer)
   }
 
   if (isOriginal) {
-    return { ...identity, isOwnConnection: async (id) => isOfOriginal(id) }
+    return { ...identity, isOwnConnection: async (id) => belongsToOriginalDevice(id) }
   }
 
   const stored = storeConnection(storage, identity.connectionId)
@@ -49,15 +55,16 @@ export async function withDeviceSession(
 
 /** Tabs that start together may get the same number, which is harmless because their ids differ. */
 async function storeConnection(storage: Storage, id: string): Promise<void> {
-  const storedCount = await storage.get(COUNT)
+  const storedCount = await storage.get(COUNT_KEY)
   const count = storedCount === undefined ? 0 : t.decode(t.u32, storedCount)
   const changes = new Map<string, Uint8Array | undefined>([
-    [COUNT, t.encode(t.u32, count + 1)],
-    [`${RECENT}${count}/${id}`, NO_BYTES],
+    [COUNT_KEY, t.encode(t.u32, count + 1)],
+    [`${RECENT_FOLDER}${count}/${id}`, NO_BYTES],
   ])
 
   if (count >= RECENT_CONNECTIONS_MAX) {
-    for (const [key] of await storage.list(`${RECENT}${count - RECENT_CONNECTIONS_MAX}/`)) {
+    const oldest = await storage.list(`${RECENT_FOLDER}${count - RECENT_CONNECTIONS_MAX}/`)
+    for (const [key] of oldest) {
       changes.set(key, undefined)
     }
   }
@@ -66,14 +73,14 @@ async function storeConnection(storage: Storage, id: string): Promise<void> {
 }
 
 async function recognizeConnection(storage: Storage, id: string): Promise<boolean> {
-  if ((await storage.get(NAMED + id)) !== undefined) {
+  if ((await storage.get(NAMED_FOLDER + id)) !== undefined) {
     return true
   }
 
-  const recent = await storage.list(RECENT)
+  const recent = await storage.list(RECENT_FOLDER)
   const isOwn = recent.some(([key]) => key.endsWith(`/${id}`))
   if (isOwn) {
-    await storage.commit(new Map([[NAMED + id, NO_BYTES]]))
+    await storage.commit(new Map([[NAMED_FOLDER + id, NO_BYTES]]))
   }
 
   return isOwn

@@ -119,7 +119,7 @@ export async function encryptedStorage(
 ): Promise<Storage & { close(): Promise<void> }> {
   const encryption = await entryEncryption(cryptography, storageKey)
   const closing = new AbortController()
-  const locks = new Set<() => void>()
+  const locks = new HeldLocks(database, closing.signal)
 
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
   const commits = new SerialQueue()
@@ -156,7 +156,9 @@ export async function encryptedStorage(
     processes: database.processes,
     get: (key) => read(() => readEntry(database, encryption, key)),
     list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
-    commit: async (changes) => void (await commit(changes)),
+    commit: async (changes) => {
+      await commit(changes)
+    },
     fence: async (name, onLost) => {
       const fence = {
         name: await encryption.encryptKey(name),
@@ -165,28 +167,15 @@ export async function encryptedStorage(
       await write(async () => fence, database.raise.bind(database))
 
       return async (changes) => {
-        if (await commit(changes, fence)) {
-          return
-        }
-
-        onLost()
-        throw new WaypostError(
-          'storage-failed',
-          `the commit was refused because another tab has taken over '${name}'`,
-        )
-      }
-    },
-    lock: async (name, options = {}) => {
-      const signal = AbortSignal.any([closing.signal, options.signal ?? closing.signal])
-      const release = await database.lock(name, { ...options, signal })
-      locks.add(release)
-
-      return () => {
-        if (locks.delete(release)) {
-          release()
+        const isAccepted = await commit(changes, fence)
+        if (!isAccepted) {
+          onLost()
+          const problem = `the commit was refused because another tab has taken over '${name}'`
+          throw new WaypostError('storage-failed', problem)
         }
       }
     },
+    lock: (name, options) => locks.acquire(name, options),
     close: async () => {
       if (closing.signal.aborted) {
         return
@@ -194,14 +183,41 @@ export async function encryptedStorage(
 
       closing.abort(new WaypostError('closed', 'this identity was closed'))
       await commits.settled()
-
-      for (const release of locks) {
-        release()
-      }
-
-      locks.clear()
+      locks.releaseAll()
       database.close()
     },
+  }
+}
+
+/** The locks that were acquired through one storage, so that closing it can release them. */
+class HeldLocks {
+  readonly #database: Database
+  readonly #closed: AbortSignal
+  readonly #releases = new Set<() => void>()
+
+  constructor(database: Database, closed: AbortSignal) {
+    this.#database = database
+    this.#closed = closed
+  }
+
+  async acquire(name: string, options: LockOptions = {}): Promise<() => void> {
+    const signal = AbortSignal.any([this.#closed, options.signal ?? this.#closed])
+    const release = await this.#database.lock(name, { ...options, signal })
+    this.#releases.add(release)
+
+    return () => {
+      if (this.#releases.delete(release)) {
+        release()
+      }
+    }
+  }
+
+  releaseAll(): void {
+    for (const release of this.#releases) {
+      release()
+    }
+
+    this.#releases.clear()
   }
 }
 
@@ -211,21 +227,26 @@ async function readEntry(
   key: string,
 ): Promise<Uint8Array | undefined> {
   const rowKey = await encryption.encryptKey(key)
-  const [row] = await database.read(rowKey, after(rowKey), 1)
+  const [row] = await database.read(rowKey, nextRowKey(rowKey), 1)
   const entry = row && (await encryption.open(rowKey, row.bytes))
+  if (entry === undefined) {
+    return undefined
+  }
 
-  return entry && decodeEntry(entry)[1]
+  const [, value] = decodeEntry(entry)
+  return value
 }
 
 async function readFolder(
   database: Database,
   encryption: EntryEncryption,
   folder: string,
-  { after: first, before, limit }: EntryRange = {},
+  { after, before, limit }: EntryRange = {},
 ): Promise<readonly Entry[]> {
-  const rowKey = await encryption.encryptKey(folder)
-  const from = first === undefined ? rowKey : after(await encryption.encryptKey(first))
-  const to = before === undefined ? `${rowKey}~` : await encryption.encryptKey(before)
+  const prefix = await encryption.encryptKey(folder)
+  const from = after === undefined ? prefix : nextRowKey(await encryption.encryptKey(after))
+  const to = before === undefined ? `${prefix}~` : await encryption.encryptKey(before)
+
   const rows = await database.read(from, to, limit)
   const entries = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
 
@@ -252,6 +273,6 @@ async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<C
  * Returns the lowest row key after this one. Row keys contain only letters, digits, '-', '_' and
  * '/', and a space sorts before all of them.
  */
-function after(rowKey: string): string {
+function nextRowKey(rowKey: string): string {
   return `${rowKey} `
 }

@@ -33,24 +33,26 @@ export const FIRST = 'identity/first/'
  * The data that belongs to the user rather than to one key: documents, blocked peers, and the keys
  * of other users.
  */
-const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/pins)\//
-const folderOf = (id: string) => `key ${id}/`
+const USER_DATA = /^(identity|connections|blocked|documents|users\/[^/]+\/pins)\//
+const keyFolder = (id: string) => `key ${id}/`
 
 /** Returns the storage of one of the identity's keys. */
-export const storageOfKey = async (storage: Storage, id: string, hasFormer: boolean) =>
-  hasFormer && !(await storage.get(FIRST + id))
-    ? storageBelow(storage, folderOf(id), LASTING)
-    : storage
-
-/** Returns the changes that delete all data that the key with this id cannot use. */
-export async function leftovers(storage: Storage, id: string): Promise<Changes> {
-  const isUsable = (key: string) =>
-    (LASTING.test(key) && !key.startsWith(ATTEMPTED)) || key.startsWith(folderOf(id))
-  const keys = (await storage.list('')).map(([key]) => key)
-  return new Map(keys.filter((key) => !isUsable(key)).map((key) => [key, undefined]))
+export async function storageOfKey(storage: Storage, id: string, hasFormer: boolean) {
+  const isFirstKey = !hasFormer || (await storage.get(FIRST + id)) !== undefined
+  return isFirstKey ? storage : storageBelow(storage, keyFolder(id), USER_DATA)
 }
 
-const channelOf = (device: Device, name: string) =>
+/** Returns the changes that delete all data that the key with this id cannot use. */
+export async function deleteLeftovers(storage: Storage, id: string): Promise<Changes> {
+  const isUsable = (key: string) =>
+    (USER_DATA.test(key) && !key.startsWith(ATTEMPTED)) || key.startsWith(keyFolder(id))
+
+  const entries = await storage.list('')
+  const unusable = entries.filter(([key]) => !isUsable(key))
+  return new Map(unusable.map(([key]) => [key, undefined]))
+}
+
+const openIdentityChannel = (device: Device, name: string) =>
   openTabChannel(`waypost identity ${name} ${device.where}`)
 
 /**
@@ -58,20 +60,26 @@ const channelOf = (device: Device, name: string) =>
  * that it has been deleted.
  */
 export function announce(device: Device, name: string, id?: string): void {
-  const channel = channelOf(device, name)
+  const channel = openIdentityChannel(device, name)
   channel?.postMessage(id ?? '')
   channel?.close()
 }
 
 /** Resolves to the reason why clients with this id must close. */
 export function watchEnd(device: Device, database: Database, name: string, id: string) {
-  const channel = channelOf(device, name)
+  const channel = openIdentityChannel(device, name)
+
   // In Node, the channel must not keep the process alive.
-  ;(channel as { unref?: () => void } | undefined)?.unref?.()
+  const nodeChannel = channel as { unref?: () => void } | undefined
+  nodeChannel?.unref?.()
 
   const ended = new Promise<WaypostError>((resolve) => {
     if (channel !== undefined) {
-      channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
+      channel.onmessage = ({ data: currentId }) => {
+        if (currentId !== id) {
+          resolve(currentId ? replacedError() : signedOutError())
+        }
+      }
     }
 
     database.onEvicted = resolve
@@ -85,9 +93,10 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
   return { ended, stop }
 }
 
-export const signedOut = () =>
+export const signedOutError = () =>
   new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
-export const replaced = () => identityError('identity-replaced', 'this identity has been replaced')
+
+export const replacedError = () => identityError('identity-replaced', 'this identity has been replaced')
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
@@ -109,7 +118,7 @@ export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT
  * Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some
  * remain after the timeout.
  */
-export async function awaitSent(
+export async function waitUntilSent(
   client: ManagedClient,
   storage: Storage,
   timeoutMs = SIGN_OUT_WAIT_MS,
@@ -118,17 +127,6 @@ export async function awaitSent(
   const storageOf = (feature: string) =>
     storageBelow(storage, `${feature}/${client.parts.network}/`)
 
-  // We look at the documents' storage ourselves, because this page may not have loaded their code.
-  // A '~' marks mere bookkeeping.
-  const describeEdits = async () => {
-    const keys = (await storageOf('documents').list('pending/')).filter(
-      ([key]) => !key.includes('~'),
-    )
-    const { size } = new Set(keys.map(([key]) => key.split('/')[1]))
-
-    return size > 0 && `edits to ${size} document${size > 1 ? 's' : ''}`
-  }
-
   // Another page of the site may have left mail, and without its code we cannot tell what was sent.
   const describeMail = async () => {
     if (hooks?.describeUnsent !== undefined) {
@@ -136,7 +134,7 @@ export async function awaitSent(
     }
 
     const { length } = await storageOf('mail').list('plaintext/')
-    return length > 0 && `${length} unconfirmed message${length > 1 ? 's' : ''}`
+    return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
   }
 
   const endMs = nowMs() + timeoutMs
@@ -149,8 +147,10 @@ export async function awaitSent(
   do {
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
-    unsent = [await describeEdits(), await describeMail()].filter(Boolean).join(' and ')
 
+    const edits = await describeUnsentEdits(storageOf('documents'))
+    const mail = await describeMail()
+    unsent = [edits, mail].filter(Boolean).join(' and ')
     if (unsent === '') {
       return
     }
@@ -159,4 +159,19 @@ export async function awaitSent(
   throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
   })
+}
+
+/** Reads the documents' storage directly, because this page may not have loaded their code. */
+async function describeUnsentEdits(documents: Storage): Promise<string | undefined> {
+  const pending = await documents.list('pending/')
+
+  // A key with a '~' holds bookkeeping rather than an edit.
+  const edits = pending.filter(([key]) => !key.includes('~'))
+  const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
+
+  return documentIds.size > 0 ? `edits to ${pluralize(documentIds.size, 'document')}` : undefined
+}
+
+function pluralize(count: number, noun: string): string {
+  return `${count} ${noun}${count > 1 ? 's' : ''}`
 }

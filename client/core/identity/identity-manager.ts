@@ -51,13 +51,13 @@ import {
   ATTEMPTED,
   announce,
   attemptAtEdge,
-  awaitSent,
+  waitUntilSent,
   FIRST,
   FORMER,
-  leftovers,
+  deleteLeftovers,
   OUTDATED,
-  replaced,
-  signedOut,
+  replacedError,
+  signedOutError,
   storageOfKey,
   watchEnd,
 } from './identity-lifecycle.ts'
@@ -67,7 +67,7 @@ import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
 import type { Storage } from './storage.ts'
 
-function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {
+function checkIdentityChoice(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {
   if (typeof choice === 'string') {
     checkName(what, choice)
     return { name: choice }
@@ -135,7 +135,7 @@ function checkDirectory(what: string, directory: string | undefined): void {
 }
 
 /** Reads a passphrase from an options object, and rejects any other option. */
-function takeOption<Name extends string>(
+function readPassphraseOption<Name extends string>(
   what: string,
   option: Name,
   options: { readonly [name in Name]?: string } | undefined,
@@ -154,7 +154,7 @@ function takeOption<Name extends string>(
 const SECRET_LOCK = 'secret'
 
 /** Where an identity is stored, and how to open it. */
-interface Place {
+interface IdentityLocation {
   readonly device: Device
   readonly cryptography: StorageCrypto & { readonly suite: Suite }
   readonly name: string
@@ -162,7 +162,7 @@ interface Place {
 }
 
 /** A stored identity that has been decrypted. */
-interface Unlocked {
+interface UnlockedIdentity {
   readonly id: PeerId
   readonly secrets: Secrets
   /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
@@ -187,17 +187,17 @@ export async function openPersistentIdentity(
     return chosen as unknown as OpenIdentity
   }
 
-  const { name, passphrase, secret, directory } = checkChosen('connect: identity', chosen)
-  const place = { ...(await deviceFor(directory, device)), name, passphrase }
-  const database = await place.device.open(name)
+  const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', chosen)
+  const location = { ...(await openDevice(directory, device)), name, passphrase }
+  const database = await location.device.open(name)
 
   try {
-    const unlocked = await unlockOrCreate(place, database, secret, signal)
+    const unlocked = await unlockOrCreate(location, database, secret, signal)
     const { id, secrets, storage } = unlocked
-    const opened = await withKeys(place, unlocked, await rootsIn(storage, FORMER))
+    const opened = await deriveKeys(location, unlocked, await readRoots(storage, FORMER))
     wipe(secrets)
 
-    const { ended, stop } = watchEnd(place.device, database, name, id)
+    const { ended, stop } = watchEnd(location.device, database, name, id)
     const release = async (error?: WaypostError) => {
       stop()
 
@@ -212,8 +212,8 @@ export async function openPersistentIdentity(
 
     const lifecycle: IdentityLifecycle = {
       ended,
-      signOut: (client, options) => signOut(place, client, { stop, release }, options),
-      replace: (...args) => replace(place, id, ...args),
+      signOut: (client, options) => signOut(location, client, { stop, release }, options),
+      replace: (...args) => replace(location, id, ...args),
     }
 
     return { ...opened, lifecycle, release }
@@ -226,19 +226,20 @@ export async function openPersistentIdentity(
 }
 
 async function unlockOrCreate(
-  place: Place,
+  location: IdentityLocation,
   database: Database,
   secret: IdentitySecret | undefined,
   signal: AbortSignal,
-): Promise<Unlocked> {
-  const { suite } = place.cryptography
-  const current = async () => {
+): Promise<UnlockedIdentity> {
+  const { suite } = location.cryptography
+  const unlockStored = async () => {
     const stored = await database.identity()
-    return stored && unlock(place, database, stored)
+    return stored && unlock(location, database, stored)
   }
-  const isUsable = async ({ id, storage }: Unlocked) =>
+  const isUsable = async ({ id, storage }: UnlockedIdentity) =>
     !secret || !(await storage.get(OUTDATED + id))
-  let unlocked = await current()
+
+  let unlocked = await unlockStored()
   if (unlocked && (await isUsable(unlocked))) {
     return unlocked
   }
@@ -247,32 +248,31 @@ async function unlockOrCreate(
   // may prompt the user.
   const release = secret && (await database.lock(SECRET_LOCK, { signal }))
   try {
-    unlocked = await current()
-
+    unlocked = await unlockStored()
     if (unlocked && (await isUsable(unlocked))) {
       return unlocked
     }
 
     const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
     if (unlocked && root) {
-      await exchangeRoot(place, database, unlocked, root)
+      await exchangeRoot(location, database, unlocked, root)
     } else {
-      await add(place, database, newSecrets(suite.random, root))
+      await storeIdentity(location, database, newSecrets(suite.random, root))
     }
 
-    return await unlock(place, database, await database.identity())
+    return await unlock(location, database, await database.identity())
   } finally {
     release?.()
   }
 }
 
 async function unlock(
-  place: Place,
+  location: IdentityLocation,
   database: Database,
   stored: StoredIdentity | 'damaged' | undefined,
-): Promise<Unlocked> {
-  const { secrets, peer } = await secretsOf(place, stored)
-  const storage = await encryptedStorage(place.cryptography, secrets.store, database)
+): Promise<UnlockedIdentity> {
+  const { secrets, peer } = await decryptSecrets(location, stored)
+  const storage = await encryptedStorage(location.cryptography, secrets.store, database)
   return { id: peerIdText(peer.id), secrets, peer, storage }
 }
 
@@ -281,14 +281,14 @@ async function unlock(
  * meanwhile.
  */
 async function withUnlocked<Result>(
-  place: Place,
-  work: (unlocked: Unlocked, database: Database) => Promise<Result>,
+  location: IdentityLocation,
+  work: (unlocked: UnlockedIdentity, database: Database) => Promise<Result>,
 ): Promise<Result> {
-  const database = await place.device.open(place.name)
-  let unlocked: Unlocked | undefined
+  const database = await location.device.open(location.name)
+  let unlocked: UnlockedIdentity | undefined
 
   try {
-    unlocked = await unlock(place, database, await database.identity())
+    unlocked = await unlock(location, database, await database.identity())
     return await work(unlocked, database)
   } finally {
     if (unlocked) {
@@ -299,26 +299,29 @@ async function withUnlocked<Result>(
   }
 }
 
-const rootsIn = async (storage: Storage, folder: string) =>
-  (await storage.list(folder)).map(([, root]) => root)
+async function readRoots(storage: Storage, folder: string): Promise<Uint8Array[]> {
+  const entries = await storage.list(folder)
+  return entries.map(([, root]) => root)
+}
 
-async function withKeys(
-  { cryptography: { suite } }: Place,
-  { storage: whole, secrets, peer }: Omit<Unlocked, 'id'>,
+async function deriveKeys(
+  { cryptography: { suite } }: IdentityLocation,
+  { storage: whole, secrets, peer }: Omit<UnlockedIdentity, 'id'>,
   formerRoots: Uint8Array[],
 ) {
   const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
     ...identity,
     featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
   })
-  const identity = await withFeatureKey(
-    await withDeviceSession(suite, peer, secrets.isOriginal, whole),
-    secrets.root,
-  )
+
+  const current = await withDeviceSession(suite, peer, secrets.isOriginal, whole)
+  const identity = await withFeatureKey(current, secrets.root)
+
   const former = await Promise.all(
-    formerRoots.map(async (root) =>
-      withFeatureKey(await withSession(suite, await identityFromRoot(suite, root)), root),
-    ),
+    formerRoots.map(async (root) => {
+      const formerPeer = await identityFromRoot(suite, root)
+      return withFeatureKey(await withSession(suite, formerPeer), root)
+    }),
   )
 
   const storage = await storageOfKey(whole, identity.id, formerRoots.length > 0)
@@ -336,19 +339,22 @@ async function withKeys(
  * may have given a wrong answer.
  */
 async function exchangeRoot(
-  place: Place,
+  location: IdentityLocation,
   database: Database,
-  old: Unlocked,
+  old: UnlockedIdentity,
   root: Uint8Array,
-  isAccepted = false,
+  { isAccepted = false } = {},
 ): Promise<void> {
-  const id = peerIdText((await identityFromRoot(place.cryptography.suite, root)).id)
+  const peer = await identityFromRoot(location.cryptography.suite, root)
+  const id = peerIdText(peer.id)
   if (id === old.id) {
     return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
   }
 
-  const changes = new Map(isAccepted ? await leftovers(old.storage, id) : [])
-  if ((await old.storage.list(FORMER)).length === 0) {
+  const changes = new Map(isAccepted ? await deleteLeftovers(old.storage, id) : [])
+
+  const formerRoots = await old.storage.list(FORMER)
+  if (formerRoots.length === 0) {
     changes.set(FIRST + old.id, NO_BYTES)
   }
 
@@ -358,31 +364,35 @@ async function exchangeRoot(
     }
   }
 
-  await old.storage.commit(
-    changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined),
-  )
-  await add(place, database, { ...old.secrets, root, isOriginal: false }, true)
-  announce(place.device, place.name, id)
+  changes.set(FORMER + old.id, old.secrets.root)
+  changes.set(OUTDATED + id, undefined)
+  await old.storage.commit(changes)
+
+  const secrets = { ...old.secrets, root, isOriginal: false }
+  await storeIdentity(location, database, secrets, { overwrites: true })
+  announce(location.device, location.name, id)
 }
 
 function replace<Result>(
-  place: Place,
+  location: IdentityLocation,
   id: PeerId,
   secret: IdentitySecret,
   handOver: (next: OpenIdentity) => Promise<Result>,
   abandoned: readonly string[] = [],
 ): Promise<Result> {
-  return withUnlocked(place, async (old, database) => {
+  return withUnlocked(location, async (old, database) => {
     const { storage } = old
     await storage.lock(SECRET_LOCK) // Closing the storage releases it.
 
-    if (peerIdText(((await database.identity()) as StoredIdentity).id) !== id) {
-      throw replaced()
+    // Another tab may have replaced the identity while we waited for the lock.
+    const stored = (await database.identity()) as StoredIdentity
+    if (peerIdText(stored.id) !== id) {
+      throw replacedError()
     }
 
-    const root = await rootFromSecret(place.cryptography.suite.hash, secret)
-    const used = [old.secrets.root, ...(await rootsIn(storage, FORMER))]
-    if (used.some((each) => equalBytes(each, root))) {
+    const root = await rootFromSecret(location.cryptography.suite.hash, secret)
+    const used = [old.secrets.root, ...(await readRoots(storage, FORMER))]
+    if (used.some((usedRoot) => equalBytes(usedRoot, root))) {
       throw new WaypostError('identity-locked', 'the new secret has been used before', {
         reason: 'secret-failed',
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
@@ -390,29 +400,27 @@ function replace<Result>(
     }
 
     const secrets = { ...old.secrets, root, isOriginal: false }
-    const peer = await identityFromRoot(place.cryptography.suite, root)
+    const peer = await identityFromRoot(location.cryptography.suite, root)
 
     // An interrupted attempt may have moved documents to the identity of yet another secret.
-    for (const each of abandoned) {
-      await storeAttempt(place, storage, each)
+    for (const abandonedSecret of abandoned) {
+      await storeAttempt(location, storage, abandonedSecret)
     }
 
-    const keys = await withKeys(place, { storage, secrets, peer }, [
-      ...used,
-      ...(await rootsIn(storage, ATTEMPTED)),
-    ])
+    const attempted = await readRoots(storage, ATTEMPTED)
+    const keys = await deriveKeys(location, { storage, secrets, peer }, [...used, ...attempted])
     await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
 
     const next = { ...keys, release: async () => {} }
     successors.add(next)
 
     const result = await handOver(next)
-    await exchangeRoot(place, database, old, root, true)
+    await exchangeRoot(location, database, old, root, { isAccepted: true })
     return result
   })
 }
 
-async function storeAttempt({ cryptography }: Place, storage: Storage, secret: string) {
+async function storeAttempt({ cryptography }: IdentityLocation, storage: Storage, secret: string) {
   const root = await rootFromSecret(cryptography.suite.hash, () => secret)
   const { id } = await identityFromRoot(cryptography.suite, root)
   await storage.commit(new Map([[ATTEMPTED + peerIdText(id), root]]))
@@ -428,14 +436,15 @@ export async function markOutdated(options: {
   readonly unlessId: string | undefined
 }): Promise<void> {
   const { name, directory, unlessId } = options
-  const place = { ...(await deviceFor(directory)), name, passphrase: undefined }
+  const location = { ...(await openDevice(directory)), name, passphrase: undefined }
 
-  const storedId = describe(name, await read(place.device, name))?.id
+  const stored = await readIdentity(location.device, name)
+  const storedId = describe(name, stored)?.id
   if (storedId === undefined || storedId === unlessId) {
     return
   }
 
-  await withUnlocked(place, ({ storage }) =>
+  await withUnlocked(location, ({ storage }) =>
     storage.commit(new Map([[OUTDATED + storedId, NO_BYTES]])),
   )
 }
@@ -445,18 +454,18 @@ export async function markOutdated(options: {
  * as it has closed.
  */
 async function signOut(
-  place: Place,
+  location: IdentityLocation,
   client: ManagedClient,
   own: { stop(): void; release(): Promise<void> },
   options: SignOutOptions = {},
 ): Promise<void> {
   checkOptions('signOut', options, ['discardUnsent', 'timeoutMs'])
 
-  const { device, name } = place
-  if (options.discardUnsent !== true && (await read(device, name)) !== undefined) {
-    await withUnlocked(place, async ({ id, storage }) => {
+  const { device, name } = location
+  if (options.discardUnsent !== true && (await readIdentity(device, name)) !== undefined) {
+    await withUnlocked(location, async ({ id, storage }) => {
       const hasFormer = (await storage.list(FORMER)).length > 0
-      await awaitSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
+      await waitUntilSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
     })
   }
 
@@ -474,7 +483,7 @@ async function signOut(
     await device.erase(name)
     announce(device, name)
   } finally {
-    await client.close(signedOut())
+    await client.close(signedOutError())
   }
 }
 
@@ -495,9 +504,9 @@ export function identitiesIn(directory?: string): Identities {
 }
 
 async function list(directory: string | undefined): Promise<readonly PersistentIdentity[]> {
-  const { device } = await deviceFor(directory)
+  const { device } = await openDevice(directory)
   const names = [...(await device.names())].sort()
-  const all = await Promise.all(names.map(async (name) => describe(name, await read(device, name))))
+  const all = await Promise.all(names.map(async (name) => describe(name, await readIdentity(device, name))))
 
   return all.filter((identity) => identity !== undefined)
 }
@@ -511,25 +520,26 @@ async function exportBackup(
   checkName('export: name', name)
   checkPassphrase('export: passphrase', passphrase)
 
-  const unlock = takeOption('export', 'unlock', options)
-  const { device, cryptography } = await deviceFor(directory)
-  const { secrets } = await secretsOf(
-    { device, cryptography, name, passphrase: unlock },
-    await read(device, name),
-  )
+  const unlock = readPassphraseOption('export', 'unlock', options)
+  const { device, cryptography } = await openDevice(directory)
+  const stored = await readIdentity(device, name)
+  const { secrets } = await decryptSecrets({ device, cryptography, name, passphrase: unlock }, stored)
+
   const text = await makeBackup(cryptography, secrets.root, passphrase)
   wipe(secrets)
 
   return text
 }
 
-const BACKUP_REASONS: Readonly<Record<BackupProblem, readonly [IdentityReason, string]>> = {
-  damaged: ['backup-damaged', 'this text is not a complete backup; copy all of it'],
-  newer: [
-    'backup-damaged',
-    'this backup is from a newer version of Waypost; update this application',
-  ],
-  'wrong-passphrase': ['wrong-passphrase', 'the passphrase of the backup is wrong'],
+interface ProblemDescription {
+  readonly reason: IdentityReason
+  readonly text: string
+}
+
+const BACKUP_PROBLEMS: Readonly<Record<BackupProblem, ProblemDescription>> = {
+  damaged: { reason: 'backup-damaged', text: 'this text is not a complete backup; copy all of it' },
+  newer: { reason: 'backup-damaged', text: 'this backup is from a newer version of Waypost; update this application' },
+  'wrong-passphrase': { reason: 'wrong-passphrase', text: 'the passphrase of the backup is wrong' },
 }
 
 async function importBackup(
@@ -546,25 +556,28 @@ async function importBackup(
   }
 
   checkPassphrase('import: passphrase', passphrase)
-  const lock = takeOption('import', 'lock', options)
-  const { device, cryptography } = await deviceFor(directory)
+  const lock = readPassphraseOption('import', 'lock', options)
+
+  const { device, cryptography } = await openDevice(directory)
   const taken = () =>
     identityError('identity-taken', `there is already an identity '${name}' ${device.where}`)
 
-  if ((await read(device, name)) !== undefined) {
+  if ((await readIdentity(device, name)) !== undefined) {
     throw taken()
   }
 
   const root = await openBackup(cryptography, backup, passphrase)
   if (typeof root === 'string') {
-    throw identityError(...BACKUP_REASONS[root])
+    const { reason, text } = BACKUP_PROBLEMS[root]
+    throw identityError(reason, text)
   }
 
   const secrets = newSecrets(cryptography.suite.random, root)
   const database = await device.open(name)
 
   try {
-    const id = await add({ device, cryptography, name, passphrase: lock }, database, secrets)
+    const location = { device, cryptography, name, passphrase: lock }
+    const id = await storeIdentity(location, database, secrets)
     if (id === undefined) {
       throw taken()
     }
@@ -580,9 +593,9 @@ async function importBackup(
 async function forget(directory: string | undefined, name: string): Promise<void> {
   checkName('forget: name', name)
 
-  const { device } = await deviceFor(directory)
+  const { device } = await openDevice(directory)
   if (!(await device.names()).includes(name)) {
-    throw notFound(device, name)
+    throw notFoundError(device, name)
   }
 
   // Clients that were not told first would take the deletion for an eviction.
@@ -591,10 +604,10 @@ async function forget(directory: string | undefined, name: string): Promise<void
   announce(device, name)
 }
 
-async function deviceFor(
+async function openDevice(
   directory: string | undefined,
   hosted?: Device,
-): Promise<Pick<Place, 'device' | 'cryptography'>> {
+): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
   checkDirectory('identities', directory)
   const subtle = subtleFor('identities')
   const isBrowser = typeof indexedDB !== 'undefined'
@@ -615,7 +628,7 @@ async function deviceFor(
 }
 
 /** Returns undefined if there is no identity of this name. */
-async function read(device: Device, name: string): Promise<StoredIdentity | 'damaged' | undefined> {
+async function readIdentity(device: Device, name: string): Promise<StoredIdentity | 'damaged' | undefined> {
   if (!(await device.names()).includes(name)) {
     return undefined
   }
@@ -629,11 +642,11 @@ async function read(device: Device, name: string): Promise<StoredIdentity | 'dam
 }
 
 /** Resolves to the id, or to undefined if another tab or process created the identity first. */
-async function add(
-  { device, cryptography, name, passphrase }: Place,
+async function storeIdentity(
+  { device, cryptography, name, passphrase }: IdentityLocation,
   database: Database,
   secrets: Secrets,
-  overwrites = false,
+  { overwrites = false } = {},
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
@@ -647,26 +660,27 @@ async function add(
   const locked = passphrase !== undefined
   const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
 
-  return (await database.add({ id, locked, sealed, key }, overwrites)) ? id : undefined
+  const isStored = await database.add({ id, locked, sealed, key }, overwrites)
+  return isStored ? id : undefined
 }
 
-const OPEN_REASONS: Readonly<Record<OpenProblem, readonly [IdentityReason, string]>> = {
-  damaged: ['identity-damaged', 'is damaged; forget it and import a backup'],
-  locked: ['passphrase-missing', 'needs its passphrase'],
-  'wrong-passphrase': ['wrong-passphrase', 'cannot be opened with this passphrase'],
+const OPEN_PROBLEMS: Readonly<Record<OpenProblem, ProblemDescription>> = {
+  damaged: { reason: 'identity-damaged', text: 'is damaged; forget it and import a backup' },
+  locked: { reason: 'passphrase-missing', text: 'needs its passphrase' },
+  'wrong-passphrase': { reason: 'wrong-passphrase', text: 'cannot be opened with this passphrase' },
 }
 
-async function secretsOf(
-  { device, cryptography, name, passphrase }: Place,
+async function decryptSecrets(
+  { device, cryptography, name, passphrase }: IdentityLocation,
   stored: StoredIdentity | 'damaged' | undefined,
-): Promise<Pick<Unlocked, 'secrets' | 'peer'>> {
-  const failed = (problem: OpenProblem, more = '') => {
-    const [reason, why] = OPEN_REASONS[problem]
-    return identityError(reason, `the identity '${name}' ${device.where} ${why}${more}`)
+): Promise<Pick<UnlockedIdentity, 'secrets' | 'peer'>> {
+  const failed = (problem: OpenProblem, detail = '') => {
+    const { reason, text } = OPEN_PROBLEMS[problem]
+    return identityError(reason, `the identity '${name}' ${device.where} ${text}${detail}`)
   }
 
   if (stored === undefined) {
-    throw notFound(device, name)
+    throw notFoundError(device, name)
   }
 
   if (stored === 'damaged') {
@@ -676,7 +690,8 @@ async function secretsOf(
   const { id, locked, sealed, key } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
   if (typeof secrets === 'string') {
-    throw failed(secrets, !locked && secrets === 'wrong-passphrase' ? '; it has none' : '')
+    const isPassphraseNeedless = !locked && secrets === 'wrong-passphrase'
+    throw failed(secrets, isPassphraseNeedless ? '; it has none' : '')
   }
 
   const peer = await identityFromRoot(cryptography.suite, secrets.root)
@@ -698,7 +713,7 @@ function describe(
   return stored && { name, id: peerIdText(stored.id), locked: stored.locked }
 }
 
-function notFound(device: Device, name: string): WaypostError {
+function notFoundError(device: Device, name: string): WaypostError {
   return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
 }
 

@@ -14,5 +14,6 @@ export async function identityNameOf(userId: string): Promise<string> {
   }
 
   const hash = nativeHash(subtleFor('identities'))
-  return `#${toBase64url(await hash.sha256(utf8(JSON.stringify(userId))))}`
+  const digest = await hash.sha256(utf8(JSON.stringify(userId)))
+  return `#${toBase64url(digest)}`
 }

@@ -17,7 +17,7 @@ import type { IdentitySecret } from '../api.ts'
  * answer, which may be a real secret.
  */
 export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promise<Uint8Array> {
-  const answer = await answerOf(source)
+  const answer = await callSecret(source)
   const text = typeof answer === 'string' ? answer.trim() : ''
   const isPrefixed = text.startsWith(IDENTITY_SECRET_PREFIX)
   const bytes = isPrefixed ? fromBase64url(text.slice(IDENTITY_SECRET_PREFIX.length)) : answer
@@ -25,26 +25,28 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
     return hash.extract(IDENTITY_SECRET_LABEL, bytes)
   }
 
-  const found =
-    answer instanceof Uint8Array
-      ? `${answer.length} bytes`
-      : typeof answer === 'string'
-        ? `a text of ${text.length} characters`
-        : `a value of type ${typeof answer}`
+  const problem = `secret() returned ${describeAnswer(answer)}, which is not an identity secret`
+  throw new WaypostError('identity-locked', problem, {
+    reason: 'secret-failed',
+    hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
+  })
+}
 
-  throw new WaypostError(
-    'identity-locked',
-    `secret() returned ${found}, which is not an identity secret`,
-    {
-      reason: 'secret-failed',
-      hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
-    },
-  )
+function describeAnswer(answer: unknown): string {
+  if (answer instanceof Uint8Array) {
+    return `${answer.length} bytes`
+  }
+
+  if (typeof answer === 'string') {
+    return `a text of ${answer.trim().length} characters`
+  }
+
+  return `a value of type ${typeof answer}`
 }
 
 const RETRY_MS = 1_000
 
-async function answerOf(source: IdentitySecret): Promise<unknown> {
+async function callSecret(source: IdentitySecret): Promise<unknown> {
   let answer: unknown
   try {
     answer = await source()
@@ -76,9 +78,7 @@ async function answerOf(source: IdentitySecret): Promise<unknown> {
     // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt
     // that the user has cancelled is not.
     const isTemporary = cause instanceof TypeError || answer instanceof Response
-    throw identityError('secret-failed', `secret() failed: ${why}`, {
-      cause,
-      ...(isTemporary && { retryAfterMs: RETRY_MS }),
-    })
+    const options = isTemporary ? { cause, retryAfterMs: RETRY_MS } : { cause }
+    throw identityError('secret-failed', `secret() failed: ${why}`, options)
   }
 }

@@ -54,10 +54,10 @@ export const browserDevice: Device = {
           .createIndex('fence', 'fence', { unique: true })
       }
 
-      return new IndexedDb(name, await resultOf(request))
+      return new IndexedDb(name, await waitForRequest(request))
     }),
   erase: async (name) => {
-    await attempt('IndexedDB', () => resultOf(indexedDB.deleteDatabase(PREFIX + name)))
+    await attempt('IndexedDB', () => waitForRequest(indexedDB.deleteDatabase(PREFIX + name)))
   },
 }
 
@@ -83,15 +83,14 @@ class IndexedDb implements Database {
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
     const found = await this.#transact('readonly', (store) => store.get(IDENTITY_ROW))
-    return found && asIdentity(found)
+    return found && parseIdentity(found)
   }
 
   add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
-    return isAccepted(
-      this.#transact('readwrite', (store) =>
-        store[overwrites ? 'put' : 'add']({ rowKey: IDENTITY_ROW, ...identity }),
-      ),
-    )
+    const row = { rowKey: IDENTITY_ROW, ...identity }
+    const writing = this.#transact('readwrite', (store) => overwrites ? store.put(row) : store.add(row))
+
+    return isAccepted(writing)
   }
 
   async read(from: string, to: string, limit?: number): Promise<readonly Row[]> {
@@ -117,7 +116,7 @@ class IndexedDb implements Database {
         }
       }
 
-      return fence && store.put(rowOf(fence))
+      return fence && store.put(toFenceRow(fence))
     })
 
     return isAccepted(writing)
@@ -125,8 +124,9 @@ class IndexedDb implements Database {
 
   async raise(fence: Fence): Promise<void> {
     await this.#transact('readwrite', (store) => {
-      store.delete(IDBKeyRange.bound(`${FENCE_ROW}${fence.name} `, `${FENCE_ROW}${fence.name} ~`))
-      return store.put(rowOf(fence))
+      const prefix = `${FENCE_ROW}${fence.name} `
+      store.delete(IDBKeyRange.bound(prefix, `${prefix}~`))
+      return store.put(toFenceRow(fence))
     })
   }
 
@@ -209,7 +209,7 @@ class IndexedDb implements Database {
   }
 
   /** Runs a transaction, and repeats it once on a new connection if the old one was lost. */
-  async #transact<Result>(mode: IDBTransactionMode, act: Action<Result>): Promise<Result> {
+  async #transact<Result>(mode: IDBTransactionMode, act: StoreAction<Result>): Promise<Result> {
     const connection = this.#connection ?? (await this.#reopen())
     try {
       return await transact(connection, mode, act)
@@ -224,7 +224,7 @@ class IndexedDb implements Database {
   }
 }
 
-type Action<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
+type StoreAction<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
 
 /**
  * Resolves to the result of the request. A write resolves only when its transaction is complete and
@@ -233,7 +233,7 @@ type Action<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
 function transact<Result>(
   connection: IDBDatabase,
   mode: IDBTransactionMode,
-  act: Action<Result>,
+  act: StoreAction<Result>,
 ): Promise<Result> {
   const run = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
     const transaction = connection.transaction(STORE, mode, { durability: 'strict' })
@@ -277,7 +277,7 @@ async function openExisting(
   }
 
   try {
-    return await resultOf(request)
+    return await waitForRequest(request)
   } catch (problem) {
     if (isMissing) {
       return undefined
@@ -301,7 +301,7 @@ function causeName(problem: unknown): string {
   return ((problem as WaypostError).cause as DOMException | null)?.name ?? ''
 }
 
-function rowOf({ name, token }: Fence): object {
+function toFenceRow({ name, token }: Fence): object {
   return { rowKey: `${FENCE_ROW}${name} ${token}`, fence: name }
 }
 
@@ -322,14 +322,14 @@ async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
   }
 }
 
-function resultOf<Result>(request: IDBRequest<Result>): Promise<Result> {
+function waitForRequest<Result>(request: IDBRequest<Result>): Promise<Result> {
   return new Promise((resolve, reject) => {
     request.onsuccess = () => resolve(request.result)
     request.onerror = () => reject(request.error)
   })
 }
 
-function asIdentity(found: unknown): StoredIdentity | 'damaged' {
+function parseIdentity(found: unknown): StoredIdentity | 'damaged' {
   const { id, locked, sealed, key } = found as Partial<Record<keyof StoredIdentity, unknown>>
   const isIntact =
     id instanceof Uint8Array &&

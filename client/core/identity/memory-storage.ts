@@ -4,15 +4,21 @@ import type { Storage } from './storage.ts'
 
 export function memoryStorage(): Storage {
   const values = new Map<string, Uint8Array>()
+  const locks = new Map<string, Promise<void>>()
 
   // The first collator of a page takes more than 10 ms to create, so it must not be created during
   // `connect()`.
   let collator: Intl.Collator | undefined
   const order = (one: string, other: string) => {
     collator ??= new Intl.Collator('en', { numeric: true })
-    return collator.compare(one, other) || Number(one > other) - Number(one < other)
+    if (one === other) {
+      return 0
+    }
+
+    // The collator treats some different keys as equal, such as '01' and '1'.
+    return collator.compare(one, other) || (one < other ? -1 : 1)
   }
-  const locks = new Map<string, Promise<void>>()
+
   const storage: Storage = {
     get: async (key) => values.get(key)?.slice(),
     list: async (folder, { after, before, limit } = {}) =>

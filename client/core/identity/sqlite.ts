@@ -67,8 +67,8 @@ const WATCH_INTERVAL_MS = 100
  */
 const PURGE_DELAY_MS = 1_000
 /** SQLite's error codes for a corrupt file and for a file that is not a database. */
-const DAMAGED = [11, 26]
-const BUSY = 5
+const DAMAGED_CODES = [11, 26]
+const BUSY_CODE = 5
 
 const SETUP = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
@@ -92,24 +92,24 @@ export function nodeDevice(subtle: Subtle, directory?: string): Device | undefin
 
   const files = builtin('node:fs') as Files
   const { homedir } = builtin('node:os') as { homedir(): string }
-  return deviceOf(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)
+  return createDevice(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)
 }
 
-function deviceOf(
+function createDevice(
   { DatabaseSync }: Sqlite,
   files: Files,
   subtle: Subtle,
   directory: string,
 ): Device {
-  const filesOf = () => (files.existsSync(directory) ? files.readdirSync(directory) : [])
+  const listFiles = () => (files.existsSync(directory) ? files.readdirSync(directory) : [])
   return {
     where: `in ${directory}`,
     extractable: true,
     names: () =>
       attempt('SQLite', () =>
-        filesOf().flatMap((file) =>
-          file.endsWith(SUFFIX) ? [unescapeName(file.slice(0, -SUFFIX.length))] : [],
-        ),
+        listFiles()
+          .filter((file) => file.endsWith(SUFFIX))
+          .map((file) => unescapeName(file.slice(0, -SUFFIX.length))),
       ),
     open: (name) =>
       attempt('SQLite', () => {
@@ -127,7 +127,7 @@ function deviceOf(
     erase: (name) =>
       attempt('SQLite', () => {
         const own = escapeName(name) + SUFFIX
-        for (const file of filesOf()) {
+        for (const file of listFiles()) {
           if (file.startsWith(own)) {
             files.rmSync(`${directory}/${file}`, { force: true })
           }
@@ -143,25 +143,25 @@ class SqliteDatabase implements Database {
   }
   readonly #files: Files
   readonly #inode: number | undefined
-  readonly #open: Sqlite['DatabaseSync']
+  readonly #DatabaseSync: Sqlite['DatabaseSync']
   readonly #path: string
   readonly #subtle: Subtle
   readonly #connection: Connection
   readonly #isDamaged: boolean = false
   #purge: Alarm | undefined
 
-  constructor(open: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
+  constructor(DatabaseSync: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
     this.#files = files
-    this.#open = open
+    this.#DatabaseSync = DatabaseSync
     this.#path = path
     this.#subtle = subtle
-    this.#connection = new open(path)
+    this.#connection = new DatabaseSync(path)
     this.#inode = this.#currentInode()
 
     try {
       this.#connection.exec(SETUP)
     } catch (problem) {
-      if (!DAMAGED.includes(codeOf(problem))) {
+      if (!DAMAGED_CODES.includes(sqliteErrorCode(problem))) {
         throw problem
       }
 
@@ -181,10 +181,11 @@ class SqliteDatabase implements Database {
   async add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
     const bytes = await encodeIdentity(this.#subtle, identity)
     const sql = `INSERT OR ${overwrites ? 'REPLACE' : 'IGNORE'} INTO rows VALUES (?, ?)`
-    return attempt(
-      'SQLite',
-      () => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0,
-    )
+
+    return attempt('SQLite', () => {
+      const { changes } = this.#connection.prepare(sql).run(IDENTITY_ROW, bytes)
+      return Number(changes) > 0
+    })
   }
 
   read(from: string, to: string, limit = -1): Promise<readonly Row[]> {
@@ -204,10 +205,11 @@ class SqliteDatabase implements Database {
     changes: ReadonlyMap<string, Uint8Array | undefined>,
     fence?: Fence,
   ): Promise<boolean> {
-    const isAccepted = await this.#write(changes, fence)
+    const isAccepted = await this.#commit(changes, fence)
 
     // Writes to a deleted file succeed, but nobody will ever read them.
-    if (this.#inode !== (await attempt('SQLite', () => this.#currentInode()))) {
+    const inode = await attempt('SQLite', () => this.#currentInode())
+    if (inode !== this.#inode) {
       throw reportEviction(this)
     }
 
@@ -218,19 +220,13 @@ class SqliteDatabase implements Database {
     return this.#files.statSync(this.#path, { throwIfNoEntry: false })?.ino
   }
 
-  #write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
+  #commit(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
-        const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')
-        const remove = this.#connection.prepare('DELETE FROM rows WHERE rowKey = ?')
         const isValid = fence === undefined || this.#isCurrent(fence)
-        for (const [rowKey, bytes] of isValid ? changes : []) {
-          if (bytes === undefined) {
-            remove.run(rowKey)
-          } else {
-            put.run(rowKey, bytes)
-          }
+        if (isValid) {
+          this.#applyChanges(changes)
         }
 
         this.#connection.exec('COMMIT')
@@ -241,6 +237,19 @@ class SqliteDatabase implements Database {
         throw problem
       }
     })
+  }
+
+  #applyChanges(changes: ReadonlyMap<string, Uint8Array | undefined>): void {
+    const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')
+    const remove = this.#connection.prepare('DELETE FROM rows WHERE rowKey = ?')
+
+    for (const [rowKey, bytes] of changes) {
+      if (bytes === undefined) {
+        remove.run(rowKey)
+      } else {
+        put.run(rowKey, bytes)
+      }
+    }
   }
 
   /**
@@ -299,14 +308,14 @@ class SqliteDatabase implements Database {
       throw reportEviction(this)
     }
 
-    const connection = new this.#open(`${this.#path}-lock-${escapeName(name)}`)
+    const connection = new this.#DatabaseSync(`${this.#path}-lock-${escapeName(name)}`)
     try {
       connection.exec('BEGIN EXCLUSIVE')
       return () => connection.close()
     } catch (problem) {
       connection.close()
 
-      if (codeOf(problem) === BUSY) {
+      if (sqliteErrorCode(problem) === BUSY_CODE) {
         return undefined
       }
 
@@ -325,7 +334,9 @@ class SqliteDatabase implements Database {
     }, WATCH_INTERVAL_MS)
 
     // Watching must not keep the process alive.
-    ;(timer as { unref?(): void }).unref?.()
+    const nodeTimer = timer as { unref?(): void }
+    nodeTimer.unref?.()
+
     return () => clearInterval(timer)
   }
 
@@ -370,7 +381,9 @@ export async function decodeIdentity(
   }
 
   const reader = new Reader(bytes)
-  const [locked, id, key] = [reader.u8(), reader.bytes(PEER_ID_BYTES), reader.bytes(KEY_BYTES)]
+  const locked = reader.u8()
+  const id = reader.bytes(PEER_ID_BYTES)
+  const key = reader.bytes(KEY_BYTES)
   const algorithm = { name: 'AES-GCM' }
 
   return {
@@ -395,6 +408,6 @@ function unescapeName(name: string): string {
   )
 }
 
-function codeOf(problem: unknown): number {
+function sqliteErrorCode(problem: unknown): number {
   return (problem as { errcode?: number } | null)?.errcode ?? 0
 }

@@ -76,15 +76,15 @@ export interface EntryRange {
  */
 export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
   const { processes } = storage
-  const prefixOf = (key: string) => (outside?.test(key) ? '' : folder)
-  const below = (commit: Storage['commit']) => (changes: Changes) =>
-    commit(new Map([...changes].map(([key, value]) => [prefixOf(key) + key, value])))
+  const prefixFor = (key: string) => (outside?.test(key) ? '' : folder)
+  const withPrefixes = (commit: Storage['commit']) => (changes: Changes) =>
+    commit(new Map([...changes].map(([key, value]) => [prefixFor(key) + key, value])))
 
   return {
-    get: (key) => storage.get(prefixOf(key) + key),
-    list: async (below, { after, before, ...range } = {}) => {
-      const prefix = prefixOf(below)
-      const entries = await storage.list(prefix + below, {
+    get: (key) => storage.get(prefixFor(key) + key),
+    list: async (subfolder, { after, before, ...range } = {}) => {
+      const prefix = prefixFor(subfolder)
+      const entries = await storage.list(prefix + subfolder, {
         ...range,
         ...(after !== undefined && { after: prefix + after }),
         ...(before !== undefined && { before: prefix + before }),
@@ -92,9 +92,9 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
 
       return entries.map(([key, value]) => [key.slice(prefix.length), value])
     },
-    commit: below((changes) => storage.commit(changes)),
+    commit: withPrefixes((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
-    fence: async (name, onLost) => below(await storage.fence(folder + name, onLost)),
+    fence: async (name, onLost) => withPrefixes(await storage.fence(folder + name, onLost)),
     processes: processes && { ...processes, tryLock: (name) => processes.tryLock(folder + name) },
   }
 }
