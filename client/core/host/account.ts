@@ -1,4 +1,4 @@
-// The client's user and the replacement of its identity. The feature `users` manages both.
+// Gives the feature `users` access to the client's login, and lets it replace the client's identity.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, ConnectOptions, Waypost } from '../api.ts'

@@ -1,4 +1,5 @@
-// All of the application's rooms, for features that follow them without being handed one.
+// Gives a feature access to all rooms that the application has joined. A feature that works on a
+// single room uses room-access.ts instead.
 
 import { oncePer } from '../base/once-per.ts'
 import { clientOf } from '../client.ts'

@@ -102,6 +102,7 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
   return Promise.race([promise, false]).then(Boolean, () => true)
 }
 
+/** Resolves to the name of the identity that `connect()` will open, if it can be opened early. */
 async function expectedName({
   options: { identity, replace },
   loginRequest,
@@ -146,12 +147,12 @@ async function unlock(
 
   const identityId = peerIdText(id)
   const { network = DEFAULT_NETWORK } = options
-  const checks = Promise.all([
-    whole.get(OUTDATED + identityId).then((mark) => mark === undefined),
+  const isCurrentKey = whole.get(OUTDATED + identityId).then((mark) => mark === undefined)
+  const isCurrentUser =
     loginRequest === undefined
       ? isRemoved(whole, identityId, network).then((removed) => !removed)
-      : isLoggedIn(loginRequest, identityId),
-  ])
+      : isLoggedIn(loginRequest, identityId)
+  const checks = Promise.all([isCurrentKey, isCurrentUser])
 
   const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
 
@@ -184,7 +185,7 @@ function storageCryptography(): StorageCrypto {
   return { subtle, suite }
 }
 
-/** The feature `users` leaves this mark. With `auth`, the login decides instead. */
+/** True if the feature `users` has marked this device as removed from its user's account. */
 async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<boolean> {
   const hasFormer = (await whole.list(FORMER)).length > 0
   const storage = await storageOfKey(whole, id, hasFormer)

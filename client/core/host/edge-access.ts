@@ -73,10 +73,10 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
       return links.hasSeenRights || edges.client.tokens !== undefined
     },
     clock,
-    info: () =>
-      edge()
-        .fetchInfo()
-        .catch(() => undefined), // `problem` reports the error.
+    info: () => {
+      const request = edge().fetchInfo()
+      return request.catch(() => undefined) // `problem` reports the error.
+    },
     fetch: async (path, init) => {
       let isAnswered = false
       try {

@@ -44,7 +44,8 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
     },
     on: (event, listener) => {
       if (event === 'outage' && edges.hasOutage) {
-        ;(listener as EdgeEvents['outage'])()
+        const onOutage = listener as EdgeEvents['outage']
+        onOutage()
       }
 
       return edges.events.add(event, listener)
@@ -57,12 +58,14 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
 export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
   // whom the closed edge refuses.
-  if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed)) {
+  const hasClosedEdge = edges.configured.some(({ info }) => info?.isClosed)
+  if (!mayUseDiscoveredEdges(edges.client) || hasClosedEdge) {
     return false
   }
 
   edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
-  const used = {
+
+  const current = {
     url: edges.current.url.href,
     state: 'healthy',
     inUse: true,
@@ -72,7 +75,7 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   const others = edges.referred.map(
     (url) => ({ url, state: 'untried', inUse: false, discovered: true }) as const,
   )
-  edges.statusBeforeFailover = others.length === 0 ? undefined : [used, ...others]
+  edges.statusBeforeFailover = others.length === 0 ? undefined : [current, ...others]
   edges.failover?.learn(urls)
 
   // On a cold start during an outage, the first socket can fail before the stored recommendations

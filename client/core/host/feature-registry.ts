@@ -95,7 +95,7 @@ class FeatureRegistry implements ClientFeatures {
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
-  readonly #early: EarlyMessages
+  readonly #earlyMessages: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, RegisteredFeature>()
   /** For the access of each impostor, the access that the edge has stated. */
@@ -108,7 +108,7 @@ class FeatureRegistry implements ClientFeatures {
   constructor(client: WaypostClient) {
     this.#client = client
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
-    this.#early = new EarlyMessages(client)
+    this.#earlyMessages = new EarlyMessages(client)
 
     for (const link of client.links.all.values()) {
       if (isForFeatures(link)) {
@@ -217,9 +217,8 @@ class FeatureRegistry implements ClientFeatures {
 
     // We do not know the rights of an endpoint that never shared a room with us. On a closed edge,
     // such an endpoint is allowed only if it is visible to the application.
-    const isAllowed = access
-      ? !lacks({ access }, DENIED[right])
-      : link?.isVisible || !links.hasSeenRights
+    const isAllowedWithoutRights = link?.isVisible || !links.hasSeenRights
+    const isAllowed = access ? !lacks({ access }, DENIED[right]) : isAllowedWithoutRights
     if (!isAllowed) {
       this.#client.dropped('not-allowed')
     }
@@ -255,7 +254,7 @@ class FeatureRegistry implements ClientFeatures {
     if (this.#closing.signal.aborted) {
       handling.refuse('unwanted')
     } else {
-      this.#early.hold(from, bytes, via, handling)
+      this.#earlyMessages.hold(from, bytes, via, handling)
     }
   }
 
@@ -264,7 +263,7 @@ class FeatureRegistry implements ClientFeatures {
     attachMeter(link, this.#client)
 
     if (link.isVisible) {
-      this.#early.release(link)
+      this.#earlyMessages.release(link)
     }
 
     for (const handler of this.linkHandlers) {
@@ -318,6 +317,7 @@ class FeatureRegistry implements ClientFeatures {
     return status
   }
 
+  /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
   checkUser(room: Relay, member: KnownMember): void {
     const { access, id, connectionId } = member
     if (access === undefined) {
@@ -332,6 +332,7 @@ class FeatureRegistry implements ClientFeatures {
     const isImpostor =
       stated.userId !== undefined &&
       (isOtherPeer || this.extensions.isImpostor?.(stated.userId, id) === true)
+
     const wasImpostor = access !== stated
     if (isImpostor === wasImpostor) {
       return
@@ -352,7 +353,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   abort(cause?: unknown): void {
-    this.#early.close()
+    this.#earlyMessages.close()
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed', { cause }))
   }
 
@@ -383,8 +384,6 @@ export function linkTo(
 }
 
 export function unreachable(to: Endpoint | PeerId): WaypostError {
-  return new WaypostError(
-    'peer-unreachable',
-    `the peer ${typeof to === 'string' ? to : to.id} is not connected`,
-  )
+  const peer = typeof to === 'string' ? to : to.id
+  return new WaypostError('peer-unreachable', `the peer ${peer} is not connected`)
 }

@@ -160,6 +160,7 @@ function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient)
   const isInRoom = [...allRooms].some(
     (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
   )
+  const hasStreams = (streams?.count(link) ?? 0) > 0
 
   return {
     endpoint: link,
@@ -167,6 +168,6 @@ function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient)
     isConnecting,
     roundTripMs,
     receivedAtMs: links.direct?.receivedAtMs(link),
-    isUsed: link.isVisible || isInRoom || (streams?.count(link) ?? 0) > 0,
+    isUsed: link.isVisible || isInRoom || hasStreams,
   }
 }

@@ -68,8 +68,9 @@ export class Meeting {
   readonly #client: WaypostClient
   readonly #room: ActiveRoom
   /** The room's own listener, if we have put a selection in front of it. */
-  readonly #unfiltered: RoomListener | undefined
-  readonly #verdicts = new WeakMap<KnownMember, Promise<boolean>>()
+  readonly #roomListener: RoomListener | undefined
+  /** The selection's answer to `accept` for each member. */
+  readonly #acceptance = new WeakMap<KnownMember, Promise<boolean>>()
   /** Marks the selected members whose links use this room. */
   readonly #linked = new WeakSet<KnownMember>()
   #hasLeft = false
@@ -87,8 +88,8 @@ export class Meeting {
         onConnecting() {}, // The code for direct connections can wait until a member is chosen.
       })
 
-      this.#unfiltered = this.#room.connection.listener
-      this.#room.connection.listener = this.#filter(this.#unfiltered, selection)
+      this.#roomListener = this.#room.connection.listener
+      this.#room.connection.listener = this.#filter(this.#roomListener, selection)
 
       if (!selection.keepsLinks) {
         roomsWithoutHold.add(this.#room)
@@ -156,7 +157,7 @@ export class Meeting {
 
   /** Replaces the selection's `metadata`. */
   describe(metadata: Uint8Array): void {
-    if (this.#unfiltered === undefined) {
+    if (this.#roomListener === undefined) {
       throw new TypeError('describe: only a meeting that selects its members has metadata')
     }
 
@@ -196,7 +197,7 @@ export class Meeting {
     const { links } = this.#client
     if (!this.#linked.has(member) || links.to(member) === undefined) {
       this.#linked.add(member)
-      this.#unfiltered?.arrived(member)
+      this.#roomListener?.arrived(member)
     }
 
     return links.to(member)
@@ -209,7 +210,7 @@ export class Meeting {
 
     const consider = (member: KnownMember) => {
       room.described(member) // This checks the member's user before the feature sees it.
-      this.#verdicts.set(member, feature()?.accept(member) ?? Promise.resolve(false))
+      this.#acceptance.set(member, feature()?.accept(member) ?? Promise.resolve(false))
     }
 
     return {
@@ -222,20 +223,20 @@ export class Meeting {
         }
 
         const copy = payload.slice()
-        const isAccepted = await this.#verdicts.get(member)
+        const isAccepted = await this.#acceptance.get(member)
         if (isAccepted && this.has(member)) {
           this.#link(member)
           room.received(as, member, copy)
         }
       },
-      entered: async (again) => {
-        room.entered(again)
+      entered: async (isRejoin) => {
+        room.entered(isRejoin)
 
-        if (again) {
+        if (isRejoin) {
           return feature()?.interrupted?.(false)
         }
 
-        await Promise.all(this.members.map((member) => this.#verdicts.get(member)))
+        await Promise.all(this.members.map((member) => this.#acceptance.get(member)))
 
         if (this.state !== 'closed') {
           selection.joined?.()

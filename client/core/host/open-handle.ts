@@ -73,12 +73,12 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
 ): Promise<Api & HandleOf<Events>> {
   const { title, limits, parent, settings = {} } = opening
   const openThings = getOpenThings(host)
-  const keyFound = Promise.resolve(opening.key)
-  keyFound.catch(() => {}) // It is awaited below, unless the call has already failed.
+  const pendingKey = Promise.resolve(opening.key)
+  pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
   let entry: OpenThing | undefined
   const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
-    const key = await keyFound
+    const key = await pendingKey
 
     // A thing that is closing must have released its resources before it is opened again.
     while (openThings.get(key)?.resource.released) {
@@ -96,6 +96,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     entry = shared ?? { resource: createResource(opening, openThings, key), settings }
     openThings.set(key, entry)
 
+    // The handle closes if the caller gives up, or if its parent closes.
     const resource = entry.resource as Resource<Events>
     const handle = new OpenHandle(resource)
     ended.addEventListener('abort', () => void handle.close())
@@ -103,6 +104,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       signal: handle.signal,
     })
 
+    // Only the first caller creates the thing.
     entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
       opening.create(resource),
     )
@@ -112,6 +114,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       const api = await opening.api(thing, handle)
       return handle.expose(api)
     } catch (error) {
+      // If `create` has failed, the resource ends. If only `api` has, other handles stay open.
       await entry.thing.catch((failure) => {
         void resource.end(failure)
       })
@@ -173,10 +176,10 @@ function createResource<Events extends HandleEvents>(
 
 const getOpenThings = oncePer((host: FeatureHost) => {
   const openThings = new Map<string, OpenThing>()
-  const endAll = () =>
-    Promise.all(
-      [...openThings.values()].map(({ resource }) => resource.end(host.signal.reason.cause)),
-    )
+  const endAll = () => {
+    const resources = [...openThings.values()].map(({ resource }) => resource)
+    return Promise.all(resources.map((resource) => resource.end(host.signal.reason.cause)))
+  }
 
   // The things end as soon as the client starts closing, and the client waits until they have.
   host.signal.addEventListener('abort', endAll)

@@ -9,17 +9,17 @@ import type { Endpoint, PeerId } from '../base/types.ts'
 export function perPeer(
   handler: (peer: PeerId, isConnected: boolean) => void,
 ): (endpoint: Endpoint, isConnected: boolean) => void {
-  const endpoints = new Map<PeerId, number>()
+  const endpointCounts = new Map<PeerId, number>()
   return ({ id }, isConnected) => {
-    const before = endpoints.get(id) ?? 0
-    const now = before + (isConnected ? 1 : -1)
-    if (now === 0) {
-      endpoints.delete(id)
+    const before = endpointCounts.get(id) ?? 0
+    const after = before + (isConnected ? 1 : -1)
+    if (after === 0) {
+      endpointCounts.delete(id)
     } else {
-      endpoints.set(id, now)
+      endpointCounts.set(id, after)
     }
 
-    if (before === 0 || now === 0) {
+    if (before === 0 || after === 0) {
       handler(id, isConnected)
     }
   }

@@ -7,7 +7,8 @@ import { clientOf } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions, Monitor, Tracer } from '../extensions.ts'
-import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
+import type { DeliveryCounts } from '../link/deliveries.ts'
+import type { PeerLink } from '../link/peer-link.ts'
 import { attachMeter, joinedRooms, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {

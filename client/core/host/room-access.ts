@@ -32,7 +32,7 @@ export interface ApplicationRoom {
     member: Endpoint,
     emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer<Fields>) => void,
   ): void
-  /** Like `emitFrom`, but for our own news about a member, which needs no right to send. */
+  /** Like `emitFrom`, but for local events about a member, which need no right to send. */
   emitAbout: ApplicationRoom['emitFrom']
 }
 
@@ -60,17 +60,17 @@ export function getApplicationRoom(
 export function roomAccess(client: WaypostClient, name: string, isOpen = true): ApplicationRoom {
   // After a room has closed, the application may have joined a new room with the same name.
   const view = isOpen ? client.views.get(name) : undefined
+  const getMachine = () => client.rooms.get(name)?.connection.machine
+
   return {
     name,
     waypost: client.api,
     get members() {
       return view?.everyone ?? []
     },
-    isCutOff: ({ connectionId }) =>
-      !client.rooms.get(name)?.connection.machine.canReach(connectionId),
+    isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: client.rooms.get(name)?.password,
-    requireSend: () =>
-      client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
+    requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.refilter(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {

@@ -52,7 +52,7 @@ type Begin = Extract<KeyExchangeEffect, { kind: 'begin' }>
 export class HandshakeTasks {
   readonly #options: HandshakeOptions
   readonly #nowMs: () => number
-  readonly #done: (task: number, result: TaskResult) => void
+  readonly #onResult: (task: number, result: TaskResult) => void
   /**
    * One promise per task, which resolves once the task has processed every message fed to it so
    * far.
@@ -63,11 +63,11 @@ export class HandshakeTasks {
   constructor(
     options: HandshakeOptions,
     nowMs: () => number,
-    done: (task: number, result: TaskResult) => void,
+    onResult: (task: number, result: TaskResult) => void,
   ) {
     this.#options = options
     this.#nowMs = nowMs
-    this.#done = done
+    this.#onResult = onResult
   }
 
   session(id: number): LiveSession | undefined {
@@ -78,7 +78,12 @@ export class HandshakeTasks {
     // The failure is reported to the machine below, which tries again later.
     const task = this.#begin(effect, path).catch(() => undefined)
     this.#tasks.set(effect.task, task)
-    void task.then((begun) => begun ?? this.#report(effect.task, { kind: 'impossible' }))
+
+    void task.then((begun) => {
+      if (begun === undefined) {
+        this.#report(effect.task, { kind: 'impossible' })
+      }
+    })
   }
 
   /**
@@ -94,7 +99,8 @@ export class HandshakeTasks {
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
     const received = begun.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id)) {
-        this.#report(id, await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' })))
+        const result = await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' }))
+        this.#report(id, result)
       }
 
       return task
@@ -131,7 +137,7 @@ export class HandshakeTasks {
    */
   #report(id: number, result: TaskResult): void {
     if (this.#tasks.has(id)) {
-      this.#done(id, result)
+      this.#onResult(id, result)
     } else if (result.kind === 'established') {
       this.retire(id)
     }
@@ -141,7 +147,7 @@ export class HandshakeTasks {
   async #begin(effect: Begin, path: Path): Promise<Task | undefined> {
     const { task } = effect
     if (!('session' in effect)) {
-      return effect.as === 'dial' ? this.#dial(task, path) : this.#answer(task, path)
+      return effect.as === 'dial' ? this.#initiate(task, path) : this.#respond(task, path)
     }
 
     const keys = await this.#sessions.get(effect.session)?.later()
@@ -152,7 +158,7 @@ export class HandshakeTasks {
     return keys?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
   }
 
-  async #dial(id: number, path: Path): Promise<Task> {
+  async #initiate(id: number, path: Path): Promise<Task> {
     const { suite, identity, peer } = this.#options
     const hello = path.sentHello
     const binding = path.binding('initiator')
@@ -176,7 +182,7 @@ export class HandshakeTasks {
     }
   }
 
-  async #answer(id: number, path: Path): Promise<Task> {
+  async #respond(id: number, path: Path): Promise<Task> {
     const { suite, identity, peer, admits } = this.#options
     const responder = await Responder.listen(suite, {
       identity,
@@ -213,6 +219,8 @@ export class HandshakeTasks {
     const layer = new RecordLayer(suite, session)
     const sinceMs = this.#nowMs()
     const later = lazy(async () => new LaterKeys(suite, layer, session, sinceMs))
+
+    // Once `LaterKeys` exists, it owns the session's secrets and must erase them.
     const erase = () => eraseSession(session)
     const close = () => {
       layer.close()
@@ -255,14 +263,14 @@ export class HandshakeLimit {
    */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
-    const one = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
-    const all = take(this.#allPaidUntilMs, TOTAL_RATE, 1, nowMs)
-    if (!one.ok || !all.ok) {
+    const forPeer = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
+    const total = take(this.#allPaidUntilMs, TOTAL_RATE, 1, nowMs)
+    if (!forPeer.ok || !total.ok) {
       return false
     }
 
-    this.#allPaidUntilMs = all.paidUntilMs
-    this.#paidUntilMs.set(peer, one.paidUntilMs)
+    this.#allPaidUntilMs = total.paidUntilMs
+    this.#paidUntilMs.set(peer, forPeer.paidUntilMs)
     return true
   }
 }

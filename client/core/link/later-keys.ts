@@ -10,10 +10,15 @@ import type { RecordLayer } from '../../../protocol/core/session/records/record-
 import type { Time } from '../base/clock.ts'
 import { channelOf, type Path } from '../base/path.ts'
 
-export type RekeyRecord = readonly [type: Parameters<KeyUpdater['receive']>[0], body: Uint8Array]
-type AttachedPath = {
-  path: Path
-  attached: { session: { layer: RecordLayer }; number: number } | undefined
+/** A decrypted record that belongs to a key update. */
+export interface RekeyRecord {
+  readonly type: Parameters<KeyUpdater['receive']>[0]
+  readonly body: Uint8Array
+}
+
+interface AttachedPath {
+  readonly path: Path
+  readonly attached: { session: { layer: RecordLayer }; number: number } | undefined
 }
 
 /** Handles the messages of a handshake, or of adding a path to a session. */
@@ -25,13 +30,13 @@ export interface Task {
 
 export class LaterKeys {
   readonly #updater: KeyUpdater
-  readonly #joins: PathJoiner
+  readonly #joiner: PathJoiner
   readonly #role: Session['role']
 
   /** Takes ownership of the session's secrets, except for the record keys. */
   constructor(suite: Suite, layer: RecordLayer, session: Session, sinceMs: number) {
     this.#updater = new KeyUpdater(suite, layer, session, sinceMs)
-    this.#joins = new PathJoiner(suite, session)
+    this.#joiner = new PathJoiner(suite, session)
     this.#role = session.role
   }
 
@@ -40,7 +45,7 @@ export class LaterKeys {
    * undefined if the session has used up its path numbers.
    */
   async join(path: Path, send: (message: Uint8Array) => void): Promise<Task | undefined> {
-    const join = await this.#joins.start(path.binding(this.#role))
+    const join = await this.#joiner.start(path.binding(this.#role))
     if (join === undefined) {
       return undefined
     }
@@ -60,7 +65,7 @@ export class LaterKeys {
   accept(path: Path): Task {
     return {
       receive: async (bytes) => {
-        const answer = await this.#joins.receive(bytes, path.binding(this.#role))
+        const answer = await this.#joiner.receive(bytes, path.binding(this.#role))
         if (answer.kind === 'drop') {
           return answer
         }
@@ -84,10 +89,9 @@ export class LaterKeys {
     record: RekeyRecord | undefined,
     { nowMs }: Time,
   ) {
-    const updater = this.#updater
-    const answer = await (record
-      ? updater.receive(...record, nowMs())
-      : updater.offerIfDue(nowMs()))
+    const answer = record
+      ? await this.#updater.receive(record.type, record.body, nowMs())
+      : await this.#updater.offerIfDue(nowMs())
     const { attached, path } = state
 
     if (answer.kind === 'drop') {
@@ -113,6 +117,6 @@ export class LaterKeys {
 
   close(): void {
     this.#updater.close()
-    this.#joins.close()
+    this.#joiner.close()
   }
 }

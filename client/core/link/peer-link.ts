@@ -5,7 +5,7 @@
 // A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName, Share } from '../../../protocol/core/base/traffic.ts'
@@ -31,151 +31,12 @@ import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import type { Endpoint, LinkStatus, LinkVia, PeerId } from '../base/types.ts'
+import type { DirectStatus, Endpoint, LinkStatus, LinkVia, PeerId } from '../base/types.ts'
 import type { ConnectableLink, DirectConnections } from '../webrtc/direct-connections.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
+import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
 import type { Relay, RelayPath } from './relay-path.ts'
 import type { SecureLink, SecureLinkListener } from './secure-link.ts'
-
-type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
-
-interface Delivery {
-  readonly lane: Lane
-  readonly resolve: (via: LinkVia) => void
-  readonly reject: (error: WaypostError) => void
-  readonly stopListening: () => void
-}
-
-export interface DeliveryCounts {
-  delivered: number
-  failed: number
-  /** Number of reliable messages received. */
-  received: number
-  /**
-   * Bytes of all frames before encryption, including acknowledgements, pings and retransmissions.
-   */
-  sentBytes: number
-  receivedBytes: number
-}
-
-/** The messages that a link is delivering, each with the promise that its sender is waiting for. */
-class Deliveries {
-  readonly #counts: DeliveryCounts
-  readonly #open = new Map<number, Delivery>()
-  #lastToken = 0
-  #isClosing = false
-
-  constructor(counts: DeliveryCounts) {
-    this.#counts = counts
-  }
-
-  /**
-   * Calls `start` with the token of the message. Calls `cancel` if the signal fires before the
-   * message is delivered.
-   */
-  begin(
-    lane: Lane,
-    signal: AbortSignal | undefined,
-    start: (token: number) => void,
-    cancel: (token: number) => void,
-  ): Promise<LinkVia> {
-    const token = ++this.#lastToken
-    return new Promise((resolve, reject) => {
-      const abort = () => {
-        this.#open.delete(token)
-        cancel(token)
-        reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
-      }
-
-      signal?.addEventListener('abort', abort, { once: true })
-      const stopListening = () => signal?.removeEventListener('abort', abort)
-      this.#open.set(token, { lane, resolve, reject, stopListening })
-      start(token)
-    })
-  }
-
-  /**
-   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as
-   * presence and the greetings of features. It no longer needs them, so once it `hasLeft`, only the
-   * application's messages count as failed.
-   */
-  settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
-    const delivery = this.#open.get(token)
-    const isDelivered = typeof outcome === 'object'
-    if (isDelivered) {
-      this.#counts.delivered++
-    } else if (!this.#isClosing && (!hasLeft || delivery?.lane === 'control')) {
-      this.#counts.failed++
-    }
-
-    if (delivery === undefined) {
-      return
-    }
-
-    this.#open.delete(token)
-    delivery.stopListening()
-
-    if (isDelivered) {
-      delivery.resolve(outcome.via)
-    } else {
-      delivery.reject(this.#errorOf(outcome))
-    }
-  }
-
-  /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
-  close(): void {
-    this.#isClosing = true
-  }
-
-  #errorOf(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
-    if (outcome === 'timeout') {
-      return new WaypostError(
-        'timeout',
-        'the peer did not acknowledge the message in time; it may still arrive',
-      )
-    }
-
-    if (outcome !== 'abandoned') {
-      return rejectionError(outcome)
-    }
-
-    if (this.#isClosing) {
-      return new WaypostError('closed', 'closed before the peer acknowledged')
-    }
-
-    return new WaypostError(
-      'peer-unreachable',
-      'the peer left before it acknowledged the message, which may or may not have arrived',
-    )
-  }
-}
-
-/** The error code and message for each reason why a receiver rejects a message. */
-const REJECTIONS: Record<Rejection, readonly [ErrorCode, string, { hint: string }?]> = {
-  'not-in-room': [
-    'peer-unreachable',
-    'the peer is not in the room with us',
-    { hint: 'It may just have left.' },
-  ],
-  'not-allowed': [
-    'not-allowed',
-    'the peer rejected the message, because we lack the right to send it',
-  ],
-  invalid: [
-    'declined',
-    "the peer rejected the message, because it does not match the channel's schema",
-  ],
-  overloaded: [
-    'declined',
-    'the peer rejected the message, because too many messages are waiting for a listener there',
-  ],
-  unwanted: ['declined', 'the peer rejected the message'],
-}
-
-function rejectionError(cause: Rejection): WaypostError {
-  const [code, problem, options] = REJECTIONS[cause]
-  return new WaypostError(code, problem, { ...options, cause })
-}
 
 /**
  * Reports the outcome of a received message to the transport that delivered it. Only the first
@@ -296,8 +157,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #negotiation: Negotiation | undefined
   #loading: Promise<void> | undefined
   /** Datagrams that wait for the first path to open. */
-  #early: { readonly data: Uint8Array; readonly untilMs: number }[] = []
-  #connectSoon: Alarm | undefined
+  #heldDatagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
+  #connectAlarm: Alarm | undefined
   #awaitsOfferUntilMs = 0
   isClosed = false
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
@@ -399,7 +260,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * endpoint, even before the handshake.
    */
   get via(): LinkVia | undefined {
-    return this.#link.path === undefined ? this.#relay && 'relay' : viaOf(this.#link.path)
+    const { path } = this.#link
+    if (path !== undefined) {
+      return toLinkVia(path)
+    }
+
+    return this.#relay === undefined ? undefined : 'relay'
   }
 
   get roundTripMs(): number | undefined {
@@ -466,7 +332,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * changed too.
    */
   roomChanged(): void {
-    let isNew = false
+    let hasNewPath = false
     for (const [room, known] of this.#rooms) {
       const path = room.pathTo(this.connectionId)
       if (path === known || path?.isSameAs(known)) {
@@ -479,15 +345,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
       this.#rooms.set(room, path)
 
-      if (path === undefined) {
-        continue
+      if (path !== undefined) {
+        this.#secure?.addPath(path)
+        hasNewPath = true
       }
-
-      this.#secure?.addPath(path)
-      isNew = true
     }
 
-    if (!isNew) {
+    if (!hasNewPath) {
       return
     }
 
@@ -526,22 +390,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     const deadlineMs = nowMs() + timeoutMs
     const gate = this.settings.shaper?.gateOf(this, lane, options)
-    const sending = this.#deliveries.begin(
-      lane,
-      signal,
-      (token) =>
-        this.#runner.dispatch({
-          kind: 'send',
-          token,
-          lane,
-          data: bytes,
-          deadlineMs,
-          gate,
-          priority,
-        }),
-      (token) => this.#runner.dispatch({ kind: 'cancel', token }),
-    )
+    const start = (token: number) =>
+      this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority })
+    const cancel = (token: number) => this.#runner.dispatch({ kind: 'cancel', token })
 
+    const sending = this.#deliveries.begin(lane, signal, start, cancel)
     this.meter?.track(bytes.length, sending)
     return sending
   }
@@ -559,18 +412,18 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.secure.want()
 
-    if (this.#early.length === DATAGRAMS_HELD_MAX) {
-      this.#early.shift()
+    if (this.#heldDatagrams.length === DATAGRAMS_HELD_MAX) {
+      this.#heldDatagrams.shift()
     }
 
-    this.#early.push({ data, untilMs: nowMs() + DATAGRAMS_HELD_MS })
+    this.#heldDatagrams.push({ data, untilMs: nowMs() + DATAGRAMS_HELD_MS })
   }
 
-  #sendEarly(): void {
-    const early = this.#early
-    this.#early = []
+  #sendHeldDatagrams(): void {
+    const held = this.#heldDatagrams
+    this.#heldDatagrams = []
 
-    for (const { data, untilMs } of early) {
+    for (const { data, untilMs } of held) {
       if (nowMs() < untilMs) {
         this.sendDatagram(data)
       }
@@ -594,7 +447,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Abandons all messages that the endpoint has not acknowledged. */
   abandon(): void {
-    this.#early = []
+    this.#heldDatagrams = []
     this.#runner.dispatch({ kind: 'abandon' })
   }
 
@@ -602,7 +455,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.isClosed = true
     this.#deliveries.close()
     this.abandon()
-    this.#connectSoon?.cancel()
+    this.#connectAlarm?.cancel()
     this.#negotiation?.close()
     this.#secure?.close()
     this.#runner.stop()
@@ -610,14 +463,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   get status(): Omit<LinkStatus, 'streams'> {
     const link = this.#link
-    const off = this.#options.notDirect
+    const reason = this.#options.notDirect
+    const beforeNegotiation: DirectStatus = reason === undefined ? { state: 'idle' } : { state: 'off', reason }
+
     return {
       peer: this.id,
       connectionId: this.connectionId,
       via: this.via,
-      direct:
-        this.#negotiation?.status ??
-        (off === undefined ? { state: 'idle' } : { state: 'off', reason: off }),
+      direct: this.#negotiation?.status ?? beforeNegotiation,
       roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
       ...this.#negotiation?.health.quality,
       ...this.meter?.read(),
@@ -655,7 +508,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#deliver(effect)
 
       case 'deliverDatagram':
-        return this.#listener.receive(this, effect.data, viaOf(effect.via), UNACKNOWLEDGED)
+        return this.#listener.receive(this, effect.data, toLinkVia(effect.via), UNACKNOWLEDGED)
 
       case 'rejected':
         return this.#deliveries.settle(effect.token, effect.reason)
@@ -666,7 +519,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'settled':
         return this.#deliveries.settle(
           effect.token,
-          effect.outcome === 'acknowledged' ? { via: viaOf(effect.via) } : effect.outcome,
+          effect.outcome === 'acknowledged' ? { via: toLinkVia(effect.via) } : effect.outcome,
           this.hasLeft && !this.isKnown,
         )
 
@@ -704,6 +557,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     this.settings.shaper?.received(this, bytes)
+
+    // The machine learns the verdict once, and then once more when the message has been handled.
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
       if (state !== 'undecided') {
@@ -725,7 +580,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       consumed()
     }
 
-    this.#listener.receive(this, data, viaOf(via), {
+    this.#listener.receive(this, data, toLinkVia(via), {
       accept: () => decide(),
       refuse: finish,
       finish: () => finish(),
@@ -747,7 +602,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
           this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
         }
 
-        this.#sendEarly()
+        this.#sendHeldDatagrams()
         this.#negotiation?.secured()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
@@ -770,8 +625,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return
     }
 
-    this.#connectSoon ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
-      this.#connectSoon = undefined
+    this.#connectAlarm ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
+      this.#connectAlarm = undefined
       this.#negotiate((negotiation) => negotiation.dispatch({ kind: 'connect' }))
     })
   }
@@ -801,7 +656,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     this.#loading ??= this.#loadNegotiation()
-    void this.#loading.then(() => this.#negotiation && next(this.#negotiation))
+    void this.#loading.then(() => {
+      if (this.#negotiation !== undefined) {
+        next(this.#negotiation)
+      }
+    })
   }
 
   async #loadNegotiation(): Promise<void> {
@@ -814,8 +673,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   signal(payload: Uint8Array): void {
-    const [room] = [...this.#rooms].find(([, path]) => path !== undefined) ?? []
-    room?.dispatch({ kind: 'signal', to: this.connectionId, payload })
+    for (const [room, path] of this.#rooms) {
+      if (path !== undefined) {
+        return room.dispatch({ kind: 'signal', to: this.connectionId, payload })
+      }
+    }
   }
 
   dropped(reason: DropReason): void {
@@ -833,6 +695,6 @@ function newEpoch(): number {
   return ++lastEpoch
 }
 
-function viaOf(path: PathName): LinkVia {
+function toLinkVia(path: PathName): LinkVia {
   return path === 'webrtc' ? 'direct' : 'relay'
 }

@@ -101,8 +101,8 @@ export class SecureLink {
   /** Total size of the records that are being decrypted. */
   #openingBytes = 0
   #eraseAlarm: Alarm | undefined
-  #lastPath = 0
-  #offeredAtMs = 0
+  #lastPathId = 0
+  #rekeyOfferedAtMs = 0
 
   constructor(options: SecureLinkOptions, listener: SecureLinkListener) {
     this.#listener = listener
@@ -116,18 +116,15 @@ export class SecureLink {
   }
 
   addPath(path: Path): void {
-    const id = ++this.#lastPath
-    const parts = {
-      receivedOn: new Set<ChannelName>(),
-      writers: new Map<ChannelName, RecordWriter>(),
-    }
+    const id = ++this.#lastPathId
     this.#paths.set(path, {
       id,
       path,
       attached: undefined,
       open: false,
       inherited: false,
-      ...parts,
+      receivedOn: new Set(),
+      writers: new Map(),
     })
 
     this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via, load: path.load })
@@ -156,12 +153,12 @@ export class SecureLink {
 
   /** Encrypts a frame and sends it. Does nothing if no path of this kind is open. */
   transmit(via: PathName, channel: ChannelName, frame: readonly Uint8Array[]): void {
-    const state = this.#openPath(via)
+    const state = this.#findOpenPath(via)
     if (state === undefined) {
       return
     }
 
-    this.#writer(state, channel)?.push(frame)
+    this.#getWriter(state, channel)?.push(frame)
     this.#rekeyIfDue(state)
   }
 
@@ -199,10 +196,13 @@ export class SecureLink {
   // ---- effects of the key exchange --------------------------------------------------------------
 
   #perform(effect: KeyExchangeEffect): void {
-    const state = 'path' in effect ? this.#stateOf(effect.path) : undefined
+    const state = 'path' in effect ? this.#findPath(effect.path) : undefined
     switch (effect.kind) {
       case 'begin':
-        return state && this.#tasks.begin(effect, state.path)
+        if (state !== undefined) {
+          this.#tasks.begin(effect, state.path)
+        }
+        return
 
       case 'feed':
         return this.#tasks.feed(effect.task, effect.bytes)
@@ -213,7 +213,7 @@ export class SecureLink {
         return this.#tasks.end(effect.task)
 
       case 'transmit':
-        return state?.path.send('control', withFront(effect.bytes))
+        return state?.path.send('control', copyWithHeadroom(effect.bytes))
 
       case 'retire':
         this.#eraseAlarm?.cancel()
@@ -231,10 +231,16 @@ export class SecureLink {
       }
 
       case 'open':
-        return state && this.#open(state, effect.first, effect.roundTripMs)
+        if (state !== undefined) {
+          this.#open(state, effect)
+        }
+        return
 
       case 'detach':
-        return state && this.#detach(state)
+        if (state !== undefined) {
+          this.#detach(state)
+        }
+        return
 
       case 'giveUp':
         return state?.path.giveUp()
@@ -244,25 +250,25 @@ export class SecureLink {
     }
   }
 
-  #stateOf(id: number): PathState | undefined {
+  #findPath(id: number): PathState | undefined {
     return [...this.#paths.values()].find((state) => state.id === id)
   }
 
-  #open(state: PathState, first: boolean, roundTripMs: number | undefined): void {
+  #open(state: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
     if (state.open) {
       return
     }
 
     const { via } = state.path
-    const isFirst = this.#openPath(via) === undefined
+    const isOnlyOpenPath = this.#findOpenPath(via) === undefined
     state.open = true
 
-    if (isFirst) {
-      this.#listener.pathUp(via, roundTripMs)
+    if (isOnlyOpenPath) {
+      this.#listener.pathUp(via, effect.roundTripMs)
     }
 
-    if (first) {
-      this.#writer(state, 'control')?.sendEmpty()
+    if (effect.first) {
+      this.#getWriter(state, 'control')?.sendEmpty()
     }
   }
 
@@ -281,13 +287,13 @@ export class SecureLink {
     state.attached = undefined
     state.open = false
 
-    if (open && this.#openPath(path.via) === undefined) {
+    if (open && this.#findOpenPath(path.via) === undefined) {
       this.#listener.pathDown(path.via)
     }
   }
 
   /** Returns the newest open path of this kind. */
-  #openPath(via: PathName): PathState | undefined {
+  #findOpenPath(via: PathName): PathState | undefined {
     let newest: PathState | undefined
     for (const state of this.#paths.values()) {
       if (state.open && state.path.via === via) {
@@ -300,7 +306,7 @@ export class SecureLink {
 
   // ---- encrypting -------------------------------------------------------------------------------
 
-  #writer(state: PathState, channel: ChannelName): RecordWriter | undefined {
+  #getWriter(state: PathState, channel: ChannelName): RecordWriter | undefined {
     const { attached, path, writers } = state
     if (attached === undefined) {
       return undefined
@@ -327,15 +333,16 @@ export class SecureLink {
   #rekeyIfDue(state: PathState): void {
     const session = state.attached?.session
     const nowMs = this.#time.nowMs()
-    if (session === undefined || nowMs - this.#offeredAtMs < REKEY_AGAIN_MS) {
+    if (session === undefined || nowMs - this.#rekeyOfferedAtMs < REKEY_AGAIN_MS) {
       return
     }
 
-    if (nowMs - session.sinceMs < REKEY_MS && session.layer.bytes < REKEY_BYTES) {
+    const isDue = nowMs - session.sinceMs >= REKEY_MS || session.layer.bytes >= REKEY_BYTES
+    if (!isDue) {
       return
     }
 
-    this.#offeredAtMs = nowMs
+    this.#rekeyOfferedAtMs = nowMs
     this.#rekey(state, session)
   }
 
@@ -349,7 +356,11 @@ export class SecureLink {
       .then((keys) => keys.rekey(state, session.layer, received, this.#time))
     void exchange
       .catch(() => 'stale' as const)
-      .then((reason) => reason && this.#listener.dropped(reason))
+      .then((reason) => {
+        if (reason !== undefined) {
+          this.#listener.dropped(reason)
+        }
+      })
   }
 
   // ---- decrypting -------------------------------------------------------------------------------
@@ -367,11 +378,12 @@ export class SecureLink {
       }
 
       if (opened.kind === 'opened') {
-        return this.#opened(state, channel, attached.session, opened)
+        return this.#handleRecord(state, channel, attached.session, opened)
       }
 
       this.#listener.dropped(opened.reason)
 
+      // A bad record breaks an ordered channel, unless it may stem from the previous session.
       const isLeftOver = state.inherited && !state.receivedOn.has(channel)
       if (from.ordered && !isLeftOver) {
         this.#runner.dispatch({ kind: 'broken', path: state.id })
@@ -411,7 +423,7 @@ export class SecureLink {
     })
   }
 
-  #opened(
+  #handleRecord(
     state: PathState,
     channel: ChannelName,
     session: LiveSession,
@@ -425,7 +437,7 @@ export class SecureLink {
     }
 
     if (type !== 'data') {
-      return this.#rekey(state, session, [type, body.slice()])
+      return this.#rekey(state, session, { type, body: body.slice() })
     }
 
     if (body.length === 0) {
@@ -476,7 +488,7 @@ export class SecureLink {
  * Copies a handshake message, because the path takes ownership of the bytes and the message may
  * have to be resent.
  */
-function withFront(bytes: Uint8Array): Uint8Array {
+function copyWithHeadroom(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(RECORD_FRONT_BYTES + bytes.length)
   copy.set(bytes, RECORD_FRONT_BYTES)
   return copy.subarray(RECORD_FRONT_BYTES)

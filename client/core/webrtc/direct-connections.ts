@@ -44,8 +44,8 @@ type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
 type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
 
 /** Creates the direct connections of a client. */
-export function connectionsOf(parts: Parts, links: LinkTable, of: Client) {
-  const extensions = () => of.features?.extensions ?? {}
+export function createDirectConnections(parts: Parts, links: LinkTable, client: Client) {
+  const extensions = () => client.features?.extensions ?? {}
   const direct = new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
   direct.prepare()
 
@@ -97,7 +97,7 @@ export class DirectConnections {
         isHeld: () => this.#options.links.isHeld(link),
         beforeConnecting: () => {
           if (this.#isAtLimit(link)) {
-            this.#replaceableBy(link)?.closeDirect()
+            this.#findReplaceable(link)?.closeDirect()
           }
         },
       },
@@ -146,7 +146,7 @@ export class DirectConnections {
       return notDirect
     }
 
-    const isFull = this.#isAtLimit(link) && this.#replaceableBy(link) === undefined
+    const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
     return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
   }
 
@@ -160,14 +160,15 @@ export class DirectConnections {
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
 
-    return connecting.length >= (isVisible ? this.#connector.connectionsMax : featureLinksMax)
+    const limit = isVisible ? this.#connector.connectionsMax : featureLinksMax
+    return connecting.length >= limit
   }
 
   /**
    * At the limit, a member of the application's rooms takes the place of a former member. Links
    * that are held go last, and those with streams stay.
    */
-  #replaceableBy(link: ConnectableLink): ConnectableLink | undefined {
+  #findReplaceable(link: ConnectableLink): ConnectableLink | undefined {
     if (!link.isVisible || !link.isRoomMember) {
       return undefined
     }

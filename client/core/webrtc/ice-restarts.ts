@@ -7,8 +7,9 @@ interface Negotiated {
   readonly currentRemoteDescription: Description
 }
 
-const roleIn = (description: Description) =>
-  description?.sdp.match(/^a=setup:(active|passive)/m)?.[1]
+function readDtlsRole(description: Description): string | undefined {
+  return description?.sdp.match(/^a=setup:(active|passive)/m)?.[1]
+}
 
 /**
  * Writes the peer's current DTLS role into its offer. The first offer on a connection is returned
@@ -19,10 +20,9 @@ const roleIn = (description: Description) =>
  * must take the opposite one (RFC 4145, section 4.1).
  */
 export function withCurrentRole(offer: string, connection: Negotiated): string {
-  const ours = roleIn(connection.currentLocalDescription)
-  const theirs =
-    roleIn(connection.currentRemoteDescription) ??
-    (ours && (ours === 'active' ? 'passive' : 'active'))
+  const ours = readDtlsRole(connection.currentLocalDescription)
+  const opposite = ours === 'active' ? 'passive' : 'active'
+  const theirs = readDtlsRole(connection.currentRemoteDescription) ?? (ours && opposite)
 
   return theirs === undefined ? offer : offer.replace(/^a=setup:actpass/gm, `a=setup:${theirs}`)
 }

@@ -50,7 +50,8 @@ export function checkedIceServers(servers: unknown): readonly IceServer[] {
 
 export class IceServers {
   readonly #source: IceSource
-  readonly #connections = new Set<() => void>()
+  /** One for each connection that needs valid credentials. */
+  readonly #renewalHandlers = new Set<() => void>()
   readonly #renewal = new TurnRenewal({
     hasTurn: () => this.#usesEdgeTurn,
     random: () => Math.random(),
@@ -106,7 +107,8 @@ export class IceServers {
   }
 
   get prices(): PathInfo {
-    return (this.isCustom ? undefined : this.#source.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
+    const edgePrices = this.isCustom ? undefined : this.#source.edges.current.info?.paths
+    return edgePrices ?? DEFAULT_PATH_INFO
   }
 
   /** The TURN servers that two peers can choose from. */
@@ -177,14 +179,14 @@ export class IceServers {
    * that unsubscribes.
    */
   follow(renewed: () => void): () => void {
-    this.#connections.add(renewed)
+    this.#renewalHandlers.add(renewed)
     this.#stopWatching ??= watchNetwork(() => this.#runner.dispatch({ kind: 'networkChanged' }))
     this.#runner.dispatch({ kind: 'connections', hasAny: true })
 
     return () => {
-      this.#connections.delete(renewed)
+      this.#renewalHandlers.delete(renewed)
 
-      if (this.#connections.size > 0) {
+      if (this.#renewalHandlers.size > 0) {
         return
       }
 
@@ -213,7 +215,7 @@ export class IceServers {
     }
 
     this.#successes++
-    for (const renewed of [...this.#connections]) {
+    for (const renewed of [...this.#renewalHandlers]) {
       renewed()
     }
   }

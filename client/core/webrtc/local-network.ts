@@ -28,30 +28,30 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
   const urls = stunUrls(servers)
   const candidates: Candidate[] = []
   let errors = 0
-  const finished =
-    urls.length > 0 &&
-    (await probe({ iceServers: [{ urls }] }, (pc, done) => {
-      // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server,
-      // although they all answer over IPv4.
-      pc.onicecandidateerror = ({ address }) => {
-        if (!address?.includes(':')) {
-          errors++
-        }
+
+  const collect = (connection: RTCPeerConnection, done: () => void) => {
+    // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server,
+    // although they all answer over IPv4.
+    connection.onicecandidateerror = ({ address }) => {
+      if (!address?.includes(':')) {
+        errors++
+      }
+    }
+
+    connection.onicecandidate = ({ candidate }) => {
+      if (candidate === null) {
+        return done()
       }
 
-      pc.onicecandidate = ({ candidate }) => {
-        if (candidate === null) {
-          return done()
-        }
-
-        const { type, address, port, foundation } = candidate
-        if (type && address && port) {
-          candidates.push({ type, address, port, foundation: foundation ?? '' })
-        }
+      const { type, address, port, foundation } = candidate
+      if (type && address && port) {
+        candidates.push({ type, address, port, foundation: foundation ?? '' })
       }
-    })) !== undefined
+    }
+  }
 
-  return { candidates, finished, errors, servers: urls.length }
+  const durationMs = urls.length > 0 ? await probe({ iceServers: [{ urls }] }, collect) : undefined
+  return { candidates, finished: durationMs !== undefined, errors, servers: urls.length }
 }
 
 /**
@@ -59,12 +59,16 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
  * trips. Resolves to undefined if the allocation fails.
  */
 function timeTurnServer(server: IceServer): Promise<number | undefined> {
-  return probe(
-    { iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' },
-    (pc, done) => {
-      pc.onicecandidate = ({ candidate }) => candidate?.type === 'relay' && done()
-    },
-  ).catch(() => undefined)
+  const iceServers = [server as RTCIceServer]
+  const timing = probe({ iceServers, iceTransportPolicy: 'relay' }, (connection, done) => {
+    connection.onicecandidate = ({ candidate }) => {
+      if (candidate?.type === 'relay') {
+        done()
+      }
+    }
+  })
+
+  return timing.catch(() => undefined)
 }
 
 /**
@@ -73,16 +77,16 @@ function timeTurnServer(server: IceServer): Promise<number | undefined> {
  */
 async function probe(
   configuration: RTCConfiguration,
-  watch: (pc: RTCPeerConnection, done: () => void) => void,
+  watch: (connection: RTCPeerConnection, done: () => void) => void,
 ): Promise<number | undefined> {
-  const pc = new RTCPeerConnection(configuration)
+  const connection = new RTCPeerConnection(configuration)
   const { promise, resolve } = Promise.withResolvers<number | undefined>()
   let timer: ReturnType<typeof setTimeout> | undefined
 
   try {
-    watch(pc, () => resolve(performance.now()))
-    pc.createDataChannel('probe')
-    await pc.setLocalDescription()
+    watch(connection, () => resolve(performance.now()))
+    connection.createDataChannel('probe')
+    await connection.setLocalDescription()
 
     const startedAtMs = performance.now()
     timer = setTimeout(resolve, PROBE_TIMEOUT_MS, undefined)
@@ -91,7 +95,7 @@ async function probe(
     return doneAtMs && Math.round(doneAtMs - startedAtMs)
   } finally {
     clearTimeout(timer)
-    pc.close()
+    connection.close()
   }
 }
 
@@ -129,7 +133,7 @@ export class LocalNetwork {
       return {}
     }
 
-    const isNode = this.#connector()?.detectNat && true
+    const isNode = this.#connector()?.detectNat === undefined ? undefined : true
     if (this.#known === undefined) {
       return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site, isNode }
     }
@@ -187,11 +191,8 @@ export class LocalNetwork {
    */
   report(peer: Profile, endpoint: string, opened: boolean): void {
     const kind = attemptKind(this.profile, peer)
-    if (
-      kind === undefined ||
-      this.#reported.has(kind) ||
-      this.#reported.size === ATTEMPT_REPORTS_MAX
-    ) {
+    const isAtLimit = this.#reported.size === ATTEMPT_REPORTS_MAX
+    if (kind === undefined || this.#reported.has(kind) || isAtLimit) {
       return
     }
 
@@ -220,18 +221,18 @@ export class LocalNetwork {
     // An attempt may start before the edge has named its STUN servers. Measuring then would leave
     // the NAT unknown until the result expires.
     await this.#servers.requestEdgeInfo()
-    const edge = this.#edges.current
-    const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
-    const servers = this.#servers.forLinks()
-    const detected =
-      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
-    const [nat, info] = await Promise.all([
-      detected.catch(() => 'unknown' as const),
-      isOutdated
-        ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
-        : edge.info,
-    ])
 
+    const edge = this.#edges.current
+    const isInfoOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
+    const servers = this.#servers.forLinks()
+
+    const detecting =
+      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
+    const locating = isInfoOutdated
+      ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
+      : edge.info
+
+    const [nat, info] = await Promise.all([detecting.catch(() => 'unknown' as const), locating])
     return { nat, info }
   }
 }

@@ -103,8 +103,8 @@ export class Negotiation {
       }
     }
 
-    const off = state.kind === 'idle' ? this.#config.declineReason() : undefined
-    return off === undefined ? { state: state.kind } : { state: 'off', reason: off }
+    const reason = state.kind === 'idle' ? this.#config.declineReason() : undefined
+    return reason === undefined ? { state: state.kind } : { state: 'off', reason }
   }
 
   /** True if a connection exists or is being made. */
@@ -126,14 +126,11 @@ export class Negotiation {
     // If we would decline this peer's offer, we must not send it any information about our network.
     const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
     if (payload[0] === PROFILE_SIGNAL) {
-      if (isDeclined) {
-        return
+      if (!isDeclined) {
+        this.#receiveProfile(payload)
       }
 
-      const profile = decodeProfile(payload)
-      return profile === undefined
-        ? this.#link.dropped('malformed')
-        : this.#profiles.receive(profile)
+      return
     }
 
     const frame = tryDecode(payload)
@@ -157,6 +154,15 @@ export class Negotiation {
         return this.dispatch({ kind: 'signal', frame })
       default:
         return this.#link.dropped(frame === undefined ? 'malformed' : 'unexpected')
+    }
+  }
+
+  #receiveProfile(payload: Uint8Array): void {
+    const profile = decodeProfile(payload)
+    if (profile === undefined) {
+      this.#link.dropped('malformed')
+    } else {
+      this.#profiles.receive(profile)
     }
   }
 

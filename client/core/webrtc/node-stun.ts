@@ -31,6 +31,8 @@ const BINDING_REQUEST = 0x0001
 const BINDING_RESPONSE = 0x0101
 const MAGIC_COOKIE = 0x2112a442
 const HEADER_BYTES = 20
+const TRANSACTION_ID_OFFSET = 8
+const ATTRIBUTE_HEADER_BYTES = 4
 const XOR_MAPPED_ADDRESS = 0x0020
 
 const REPEAT_MS = 500
@@ -55,9 +57,9 @@ export async function observeNat(
   const resolved = (await Promise.all(urls.map(stunServers))).flat()
 
   // Two names for one server would make every NAT look like a cone.
-  const servers = [
-    ...new Map(resolved.map((server) => [`${server.host}:${server.port}`, server])).values(),
-  ]
+  const byAddress = new Map(resolved.map((server) => [`${server.host}:${server.port}`, server]))
+  const servers = [...byAddress.values()]
+
   const responses = await withSocket((socket) =>
     Promise.all(
       servers.map((server) => exchange(socket, server, stunMessage(BINDING_REQUEST), timeoutMs)),
@@ -65,8 +67,10 @@ export async function observeNat(
   )
 
   const mapped = responses.flatMap((response) => (response && mappedAddress(response)) ?? [])
-  const interfaces = process.getBuiltinModule('os').networkInterfaces()
-  const own = Object.values(interfaces).flatMap((each) => each.map(({ address }) => address))
+
+  // If a server sees one of our own addresses, there is no NAT.
+  const interfaces = Object.values(process.getBuiltinModule('os').networkInterfaces())
+  const own = interfaces.flat().map(({ address }) => address)
   if (mapped.some(({ host }) => own.includes(host))) {
     return { nat: 'open', mapped }
   }
@@ -113,7 +117,8 @@ export function exchange(
   message: Uint8Array,
   timeoutMs = PROBE_TIMEOUT_MS,
 ): Promise<Uint8Array | undefined> {
-  const idOf = (each: Uint8Array) => each.subarray(8, HEADER_BYTES)
+  const transactionId = (bytes: Uint8Array) => bytes.subarray(TRANSACTION_ID_OFFSET, HEADER_BYTES)
+
   return new Promise((resolve) => {
     const end = (answer?: Uint8Array) => {
       clearInterval(repeat)
@@ -125,7 +130,7 @@ export function exchange(
     const repeat = setInterval(send, REPEAT_MS)
     const timeout = setTimeout(end, timeoutMs)
     socket.on('message', (answer) => {
-      if (equalBytes(idOf(answer), idOf(message))) {
+      if (equalBytes(transactionId(answer), transactionId(message))) {
         end(answer)
       }
     })
@@ -134,23 +139,30 @@ export function exchange(
   })
 }
 
-const viewOf = (bytes: Uint8Array) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+const dataView = (bytes: Uint8Array) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 
 /** Builds a STUN message with a random transaction id and no attributes. */
 export function stunMessage(type: number): Uint8Array {
   const message = crypto.getRandomValues(new Uint8Array(HEADER_BYTES))
-  viewOf(message).setUint32(0, type << 16) // The lower half is the length of the attributes.
-  viewOf(message).setUint32(4, MAGIC_COOKIE)
+  dataView(message).setUint32(0, type << 16) // The lower half is the length of the attributes.
+  dataView(message).setUint32(4, MAGIC_COOKIE)
 
   return message
 }
 
 export function stunAttributes(message: Uint8Array): ReadonlyMap<number, Uint8Array> {
   const attributes = new Map<number, Uint8Array>()
-  for (let at = HEADER_BYTES; at + 4 <= message.length; ) {
-    const length = viewOf(message).getUint16(at + 2)
-    attributes.set(viewOf(message).getUint16(at), message.subarray(at + 4, at + 4 + length))
-    at += 4 + Math.ceil(length / 4) * 4
+  const view = dataView(message)
+  let offset = HEADER_BYTES
+
+  while (offset + ATTRIBUTE_HEADER_BYTES <= message.length) {
+    const type = view.getUint16(offset)
+    const length = view.getUint16(offset + 2)
+    const start = offset + ATTRIBUTE_HEADER_BYTES
+    attributes.set(type, message.subarray(start, start + length))
+
+    // Values are padded to a multiple of four bytes.
+    offset = start + Math.ceil(length / 4) * 4
   }
 
   return attributes
@@ -159,11 +171,13 @@ export function stunAttributes(message: Uint8Array): ReadonlyMap<number, Uint8Ar
 /** Returns undefined unless the message is a binding response with an IPv4 address. */
 export function mappedAddress(message: Uint8Array): UdpAddress | undefined {
   const value = stunAttributes(message).get(XOR_MAPPED_ADDRESS)
-  if (value?.length !== 8 || viewOf(message).getUint16(0) !== BINDING_RESPONSE) {
+  if (value?.length !== 8 || dataView(message).getUint16(0) !== BINDING_RESPONSE) {
     return undefined
   }
 
-  const address = viewOf(value).getUint32(4) ^ MAGIC_COOKIE
-  const port = viewOf(value).getUint16(2) ^ (MAGIC_COOKIE >>> 16)
-  return { host: [24, 16, 8, 0].map((shift) => (address >>> shift) & 255).join('.'), port }
+  const address = dataView(value).getUint32(4) ^ MAGIC_COOKIE
+  const port = dataView(value).getUint16(2) ^ (MAGIC_COOKIE >>> 16)
+  const octets = [24, 16, 8, 0].map((shift) => (address >>> shift) & 0xff)
+
+  return { host: octets.join('.'), port }
 }

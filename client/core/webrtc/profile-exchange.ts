@@ -35,8 +35,9 @@ export class ProfileExchange {
   readonly #network: LocalNetwork
   readonly #servers: IceServers
   readonly #listener: ProfileListener
+  /** A small share of links also try attempts that rarely work, to keep the statistics current. */
   readonly #explores = Math.random() < EXPLORED_SHARE
-  #peer: Profile = {}
+  #peerProfile: Profile = {}
   #turnScores: PerServer | undefined
   #turnMs: PerServer | undefined
   #turnState: 'unmeasured' | 'timing' | 'chosen' = 'unmeasured'
@@ -115,7 +116,7 @@ export class ProfileExchange {
   }
 
   receive(profile: Profile): void {
-    this.#peer = profile
+    this.#peerProfile = profile
 
     if (profile.skip !== undefined) {
       return this.#listener.skip(profile.skip)
@@ -137,7 +138,7 @@ export class ProfileExchange {
       this.#listener.leads && !this.#explores ? this.#network.rarelyWorkingKinds : []
     const reason = this.#wasOpen
       ? undefined
-      : skipReason(this.#network.profile, this.#peer, rarelyWorking)
+      : skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
     if (reason === undefined) {
       return false
     }
@@ -156,12 +157,17 @@ export class ProfileExchange {
     }
 
     if (leads && this.#firstOpened !== undefined) {
-      this.#network.report(this.#peer, connectionId, this.#firstOpened)
+      this.#network.report(this.#peerProfile, connectionId, this.#firstOpened)
     }
 
-    const { turnScores, turnMs } = this.#peer
+    this.#chooseTurnServer()
+  }
+
+  /** The peers first exchange scores, then time the best servers, and then pick the fastest. */
+  #chooseTurnServer(): void {
+    const { turnScores, turnMs } = this.#peerProfile
     if (this.#turnState === 'unmeasured' && this.#turnScores && turnScores) {
-      void this.#time(serversToTime(this.#turnScores, turnScores))
+      void this.#timeTurnServers(serversToTime(this.#turnScores, turnScores))
     }
 
     if (this.#turnState !== 'timing' || !this.#turnMs || !turnMs) {
@@ -171,19 +177,20 @@ export class ProfileExchange {
     this.#turnState = 'chosen'
     this.turnServer = fastestServer(this.#turnMs, turnMs)
 
-    if (this.turnServer !== undefined && leads) {
+    if (this.turnServer !== undefined && this.#listener.leads) {
       this.#listener.turnServerChosen()
     }
   }
 
-  async #time(hosts: readonly string[]): Promise<void> {
+  async #timeTurnServers(hosts: readonly string[]): Promise<void> {
     this.#turnState = 'timing'
-    const timed = this.#servers.turnServers
-      .filter(({ host }) => hosts.includes(host))
-      .map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)])
-    this.#turnMs = Object.fromEntries(
-      (await Promise.all(timed)).filter(([, ms]) => ms !== undefined),
+
+    const servers = this.#servers.turnServers.filter(({ host }) => hosts.includes(host))
+    const timings = await Promise.all(
+      servers.map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)]),
     )
+    this.#turnMs = Object.fromEntries(timings.filter(([, ms]) => ms !== undefined))
+
     this.#send()
     this.#decide()
   }

@@ -22,7 +22,7 @@ import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
 import { SpareConnection } from './spare-connection.ts'
 
-const NAMES = Object.keys(DATA_CHANNELS) as ChannelName[]
+const CHANNEL_NAMES = Object.keys(DATA_CHANNELS) as ChannelName[]
 
 export function browserConnector(): Connector {
   const spare = new SpareConnection()
@@ -37,7 +37,7 @@ export function browserConnector(): Connector {
 class WebRtcPath implements DirectPath {
   readonly id: number
   usesTurn = false
-  readonly #pc: RTCPeerConnection
+  readonly #connection: RTCPeerConnection
   readonly #listener: DirectPathListener
   readonly #servers: IceServers
   readonly #unfollow: () => void
@@ -47,7 +47,7 @@ class WebRtcPath implements DirectPath {
    */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   readonly #steps = new SerialQueue()
-  #over = false
+  #isClosed = false
 
   constructor(
     id: number,
@@ -58,26 +58,26 @@ class WebRtcPath implements DirectPath {
     this.id = id
     this.#listener = listener
     this.#servers = servers
-    this.#pc =
+    this.#connection =
       spare ??
       new RTCPeerConnection({
         iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
       })
 
-    this.#unfollow = servers.follow(() => this.#renewed())
-    this.#pc.onicecandidate = ({ candidate }) => {
-      this.#input({
+    this.#unfollow = servers.follow(() => this.#applyNewCredentials())
+    this.#connection.onicecandidate = ({ candidate }) => {
+      this.#dispatch({
         kind: 'candidate',
         connection: id,
         candidate: withLowHostPriority(candidate?.candidate ?? ''),
       })
     }
 
-    this.#pc.onconnectionstatechange = () => this.#stateChanged()
+    this.#connection.onconnectionstatechange = () => this.#stateChanged()
     this.#channels = {
-      control: this.#channel('control'),
-      bulk: this.#channel('bulk'),
-      gossip: this.#channel('gossip'),
+      control: this.#createChannel('control'),
+      bulk: this.#createChannel('bulk'),
+      gossip: this.#createChannel('gossip'),
     }
   }
 
@@ -86,7 +86,7 @@ class WebRtcPath implements DirectPath {
    * one certificate on each end.
    */
   readEnds(): Ends | undefined {
-    const { localDescription, remoteDescription } = this.#pc
+    const { localDescription, remoteDescription } = this.#connection
     const ours = fingerprintOf(localDescription?.sdp ?? '')
     const theirs = fingerprintOf(remoteDescription?.sdp ?? '')
 
@@ -94,42 +94,42 @@ class WebRtcPath implements DirectPath {
   }
 
   giveUp(): void {
-    this.#input({ kind: 'channelsClosed', connection: this.id })
+    this.#dispatch({ kind: 'channelsClosed', connection: this.id })
   }
 
   makeOffer(round: number, restart: boolean): void {
-    this.#do(async () => {
+    this.#enqueue(async () => {
       await this.#prepare()
 
       if (restart) {
-        this.#pc.restartIce()
+        this.#connection.restartIce()
       }
 
-      await this.#pc.setLocalDescription(await this.#pc.createOffer())
-      this.#described('offer', round)
+      await this.#connection.setLocalDescription(await this.#connection.createOffer())
+      this.#reportDescription('offer', round)
     })
   }
 
   acceptOffer(round: number, sdp: string): void {
-    this.#do(async () => {
+    this.#enqueue(async () => {
       await this.#prepare()
 
       // The edge's description may have arrived while we waited, and may show that this attempt
       // should be skipped.
-      if (this.#over || this.#listener.skipIfUnlikely()) {
+      if (this.#isClosed || this.#listener.skipIfUnlikely()) {
         return
       }
 
-      await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
-      await this.#pc.setLocalDescription(await this.#pc.createAnswer())
-      this.#described('answer', round)
+      await this.#connection.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#connection) })
+      await this.#connection.setLocalDescription(await this.#connection.createAnswer())
+      this.#reportDescription('answer', round)
       this.#roundApplied()
     })
   }
 
   acceptAnswer(sdp: string): void {
-    this.#do(async () => {
-      await this.#pc.setRemoteDescription({ type: 'answer', sdp })
+    this.#enqueue(async () => {
+      await this.#connection.setRemoteDescription({ type: 'answer', sdp })
       this.#roundApplied()
     })
   }
@@ -138,7 +138,7 @@ class WebRtcPath implements DirectPath {
     for (const candidate of candidates) {
       // The browser may reject a candidate from a round that was rolled back, or of an unknown
       // type. The other candidates may still work.
-      this.#do(() => this.#pc.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}))
+      this.#enqueue(() => this.#connection.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}))
     }
   }
 
@@ -158,13 +158,13 @@ class WebRtcPath implements DirectPath {
       return
     }
 
-    this.#put(channel, bytes)
+    this.#trySend(channel, bytes)
   }
 
   close(): void {
-    this.#over = true
+    this.#isClosed = true
     this.#unfollow()
-    this.#pc.close()
+    this.#connection.close()
   }
 
   /**
@@ -173,15 +173,15 @@ class WebRtcPath implements DirectPath {
    */
   async #prepare(): Promise<void> {
     await this.#servers.ready('link')
-    if (!this.#over) {
+    if (!this.#isClosed) {
       this.#configure()
     }
   }
 
   #configure(): void {
     try {
-      this.#pc.setConfiguration({
-        ...this.#pc.getConfiguration(),
+      this.#connection.setConfiguration({
+        ...this.#connection.getConfiguration(),
         iceServers: this.#servers.forLinks(this.#listener.turnServer()) as RTCIceServer[],
       })
     } catch {
@@ -193,31 +193,31 @@ class WebRtcPath implements DirectPath {
    * Applies new credentials. Only a path through our own TURN server needs an ICE restart, because
    * that path stops working when the old credentials expire.
    */
-  #renewed(): void {
-    this.#do(async () => {
+  #applyNewCredentials(): void {
+    this.#enqueue(async () => {
       this.#configure()
-      const [ours] = await selectedTypes(this.#pc)
+      const [ours] = await selectedCandidateTypes(this.#connection)
       if (ours === 'relay') {
-        this.#input({ kind: 'renewed', connection: this.id })
+        this.#dispatch({ kind: 'renewed', connection: this.id })
       }
     })
   }
 
-  #channel(name: ChannelName): RTCDataChannel {
-    const channel = this.#pc.createDataChannel(name, DATA_CHANNELS[name])
+  #createChannel(name: ChannelName): RTCDataChannel {
+    const channel = this.#connection.createDataChannel(name, DATA_CHANNELS[name])
     channel.binaryType = 'arraybuffer'
     channel.bufferedAmountLowThreshold = CHANNEL_LOW_BYTES
     channel.onopen = () => {
       this.#drain(name)
-      if (NAMES.every((each) => this.#channels[each].readyState === 'open')) {
-        this.#input({ kind: 'channelsOpen', connection: this.id })
+      if (CHANNEL_NAMES.every((other) => this.#channels[other].readyState === 'open')) {
+        this.#dispatch({ kind: 'channelsOpen', connection: this.id })
       }
     }
 
-    channel.onclose = () => this.#input({ kind: 'channelsClosed', connection: this.id })
+    channel.onclose = () => this.#dispatch({ kind: 'channelsClosed', connection: this.id })
     channel.onbufferedamountlow = () => this.#drain(name)
     channel.onmessage = ({ data }: MessageEvent<unknown>) => {
-      if (!this.#over && data instanceof ArrayBuffer) {
+      if (!this.#isClosed && data instanceof ArrayBuffer) {
         this.#listener.received(name, new Uint8Array(data))
       }
     }
@@ -230,13 +230,13 @@ class WebRtcPath implements DirectPath {
     const waiting = this.#waiting[name]
     let sent = 0
     while (sent < waiting.length && channel.bufferedAmount <= CHANNEL_HIGH_BYTES) {
-      this.#put(channel, waiting[sent++] as Uint8Array)
+      this.#trySend(channel, waiting[sent++] as Uint8Array)
     }
 
     waiting.splice(0, sent)
   }
 
-  #put(channel: RTCDataChannel, frame: Uint8Array): void {
+  #trySend(channel: RTCDataChannel, frame: Uint8Array): void {
     try {
       channel.send(frame as Uint8Array<ArrayBuffer>)
     } catch {
@@ -245,10 +245,10 @@ class WebRtcPath implements DirectPath {
     }
   }
 
-  #described(as: 'offer' | 'answer', round: number): void {
-    const { sdp } = this.#pc.localDescription ?? {}
+  #reportDescription(as: 'offer' | 'answer', round: number): void {
+    const { sdp } = this.#connection.localDescription ?? {}
     if (sdp !== undefined) {
-      this.#input({
+      this.#dispatch({
         kind: 'described',
         connection: this.id,
         as,
@@ -259,25 +259,25 @@ class WebRtcPath implements DirectPath {
   }
 
   #roundApplied(): void {
-    if (!this.#over) {
+    if (!this.#isClosed) {
       this.#listener.negotiated()
     }
   }
 
   #stateChanged(): void {
-    const state = this.#pc.connectionState
+    const state = this.#connection.connectionState
     if (state === 'new' || state === 'connecting') {
       return
     }
 
-    this.#input({ kind: 'iceState', connection: this.id, state })
+    this.#dispatch({ kind: 'iceState', connection: this.id, state })
 
     if (state !== 'connected') {
       return
     }
 
     // ICE may switch to a better candidate pair later, but not every browser has this event.
-    const ice = this.#pc.sctp?.transport.iceTransport
+    const ice = this.#connection.sctp?.transport.iceTransport
     if (ice) {
       ice.onselectedcandidatepairchange = () => void this.#checkTurn()
     }
@@ -286,26 +286,27 @@ class WebRtcPath implements DirectPath {
   }
 
   async #checkTurn(): Promise<void> {
-    this.usesTurn = (await selectedTypes(this.#pc)).includes('relay')
-    if (this.usesTurn && !this.#over) {
+    this.usesTurn = (await selectedCandidateTypes(this.#connection)).includes('relay')
+    if (this.usesTurn && !this.#isClosed) {
       this.#listener.usesTurn()
     }
   }
 
-  #do(step: () => Promise<void>): void {
+  /** Runs a step after all earlier ones. If it fails, the connection counts as broken. */
+  #enqueue(step: () => Promise<void>): void {
     void this.#steps.run(async () => {
       try {
-        if (!this.#over) {
+        if (!this.#isClosed) {
           await step()
         }
       } catch {
-        this.#input({ kind: 'broken', connection: this.id })
+        this.#dispatch({ kind: 'broken', connection: this.id })
       }
     })
   }
 
-  #input(input: NegotiationInput): void {
-    if (!this.#over) {
+  #dispatch(input: NegotiationInput): void {
+    if (!this.#isClosed) {
       this.#listener.input(input)
     }
   }
@@ -315,15 +316,19 @@ class WebRtcPath implements DirectPath {
  * Resolves to the types of our candidate and the peer's in the pair that is in use. The list is
  * empty if no pair is selected.
  */
-async function selectedTypes(pc: RTCPeerConnection): Promise<readonly unknown[]> {
-  const report: unknown = await pc.getStats().catch(() => new Map())
+async function selectedCandidateTypes(connection: RTCPeerConnection): Promise<readonly unknown[]> {
+  const report: unknown = await connection.getStats().catch(() => new Map())
   const stats = report as ReadonlyMap<unknown, Readonly<Record<string, unknown>>>
-  const selected = new Set([...stats.values()].map((each) => each.selectedCandidatePairId))
-  const pair = [...stats.values()].find(
-    (each) => each.type === 'candidate-pair' && (selected.has(each.id) || each.selected === true),
-  )
+  const entries = [...stats.values()]
 
-  return pair
-    ? [pair.localCandidateId, pair.remoteCandidateId].map((id) => stats.get(id)?.candidateType)
-    : []
+  // Most browsers name the selected pair in the transport's entry, but Firefox marks the pair.
+  const selectedIds = new Set(entries.map((entry) => entry.selectedCandidatePairId))
+  const pair = entries.find(
+    ({ type, id, selected }) => type === 'candidate-pair' && (selectedIds.has(id) || selected === true),
+  )
+  if (pair === undefined) {
+    return []
+  }
+
+  return [pair.localCandidateId, pair.remoteCandidateId].map((id) => stats.get(id)?.candidateType)
 }

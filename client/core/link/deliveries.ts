@@ -1,0 +1,150 @@
+// Tracks the reliable messages that a link is sending, and settles the promise of each one when the
+// link machine reports its outcome.
+
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import type { LinkVia } from '../base/types.ts'
+
+type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
+
+interface Delivery {
+  readonly lane: Lane
+  readonly resolve: (via: LinkVia) => void
+  readonly reject: (error: WaypostError) => void
+  readonly stopListening: () => void
+}
+
+export interface DeliveryCounts {
+  delivered: number
+  failed: number
+  /** Number of reliable messages received. */
+  received: number
+  /**
+   * Bytes of all frames before encryption, including acknowledgements, pings and retransmissions.
+   */
+  sentBytes: number
+  receivedBytes: number
+}
+
+/** The messages that a link is delivering, each with the promise that its sender is waiting for. */
+export class Deliveries {
+  readonly #counts: DeliveryCounts
+  readonly #open = new Map<number, Delivery>()
+  #lastToken = 0
+  #isClosing = false
+
+  constructor(counts: DeliveryCounts) {
+    this.#counts = counts
+  }
+
+  /**
+   * Calls `start` with the token of the message. Calls `cancel` if the signal fires before the
+   * message is delivered.
+   */
+  begin(
+    lane: Lane,
+    signal: AbortSignal | undefined,
+    start: (token: number) => void,
+    cancel: (token: number) => void,
+  ): Promise<LinkVia> {
+    const token = ++this.#lastToken
+    return new Promise((resolve, reject) => {
+      const abort = () => {
+        this.#open.delete(token)
+        cancel(token)
+        reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
+      }
+
+      signal?.addEventListener('abort', abort, { once: true })
+      const stopListening = () => signal?.removeEventListener('abort', abort)
+      this.#open.set(token, { lane, resolve, reject, stopListening })
+      start(token)
+    })
+  }
+
+  /**
+   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as
+   * presence and the greetings of features. It no longer needs them, so once it `hasLeft`, only the
+   * application's messages count as failed.
+   */
+  settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
+    const delivery = this.#open.get(token)
+    const isDelivered = typeof outcome === 'object'
+    const wasNeeded = !hasLeft || delivery?.lane === 'control'
+
+    if (isDelivered) {
+      this.#counts.delivered++
+    } else if (wasNeeded && !this.#isClosing) {
+      this.#counts.failed++
+    }
+
+    if (delivery === undefined) {
+      return
+    }
+
+    this.#open.delete(token)
+    delivery.stopListening()
+
+    if (isDelivered) {
+      delivery.resolve(outcome.via)
+    } else {
+      delivery.reject(this.#toError(outcome))
+    }
+  }
+
+  /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
+  close(): void {
+    this.#isClosing = true
+  }
+
+  #toError(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
+    if (outcome === 'timeout') {
+      return new WaypostError(
+        'timeout',
+        'the peer did not acknowledge the message in time; it may still arrive',
+      )
+    }
+
+    if (outcome !== 'abandoned') {
+      return rejectionError(outcome)
+    }
+
+    if (this.#isClosing) {
+      return new WaypostError('closed', 'closed before the peer acknowledged')
+    }
+
+    return new WaypostError(
+      'peer-unreachable',
+      'the peer left before it acknowledged the message, which may or may not have arrived',
+    )
+  }
+}
+
+/** The error code and message for each reason why a receiver rejects a message. */
+const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: string }> = {
+  'not-in-room': {
+    code: 'peer-unreachable',
+    message: 'the peer is not in the room with us',
+    hint: 'It may just have left.',
+  },
+  'not-allowed': {
+    code: 'not-allowed',
+    message: 'the peer rejected the message, because we lack the right to send it',
+  },
+  invalid: {
+    code: 'declined',
+    message: "the peer rejected the message, because it does not match the channel's schema",
+  },
+  overloaded: {
+    code: 'declined',
+    message: 'the peer rejected the message, because too many messages are waiting for a listener there',
+  },
+  unwanted: { code: 'declined', message: 'the peer rejected the message' },
+}
+
+export function rejectionError(cause: Rejection): WaypostError {
+  const { code, message, ...options } = REJECTIONS[cause]
+  return new WaypostError(code, message, { ...options, cause })
+}
+
