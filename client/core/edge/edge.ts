@@ -118,7 +118,7 @@ export class Edge {
   readonly rejections = new Map<string, WaypostError>()
   client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
-  #pass: HeldPass | undefined
+  #heldPass: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
   #restored: Promise<void> | undefined
   /** The edge's last challenge, as base64url. The next request for a pass must answer it. */
@@ -182,8 +182,8 @@ export class Edge {
       throw this.#refusal.error
     }
 
-    if (this.#pass !== undefined && Date.now() < this.#pass.untilMs) {
-      return this.#pass.pass
+    if (this.#heldPass !== undefined && Date.now() < this.#heldPass.untilMs) {
+      return this.#heldPass.pass
     }
 
     if (room !== undefined) {
@@ -244,11 +244,11 @@ export class Edge {
     this.#challenge = challenge
 
     const [passWithoutToken] = pass.split('.')
-    if (this.#pass?.pass !== passWithoutToken) {
+    if (this.#heldPass?.pass !== passWithoutToken) {
       return
     }
 
-    this.#pass = undefined
+    this.#heldPass = undefined
     this.#storePass()
   }
 
@@ -265,7 +265,7 @@ export class Edge {
 
   /** True if this URL has behaved like a Waypost edge before. */
   get isKnown(): boolean {
-    return this.info !== undefined || this.#pass !== undefined
+    return this.info !== undefined || this.#heldPass !== undefined
   }
 
   /**
@@ -305,11 +305,11 @@ export class Edge {
 
   #storePass(): void {
     const { passes, failures } = this.client
-    passes?.set(this.#storageKey, this.#pass).catch(failures.reporter('storing a pass'))
+    passes?.set(this.#storageKey, this.#heldPass).catch(failures.reporter('storing a pass'))
   }
 
   #setPass(held: HeldPass): void {
-    this.#pass = held
+    this.#heldPass = held
 
     // The jitter keeps clients that joined together from renewing together.
     const expiresInMs = held.untilMs + EXPIRY_MARGIN_MS - Date.now()

@@ -65,7 +65,7 @@ export class Edges {
   /** `first` is the edge of the first URL, if it has already been used for an early join. */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
     const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
-    if (urls.length > EDGES_MAX || hasDuplicates) { href }) => href)).size < urls.length) {
+    if (urls.length > EDGES_MAX || hasDuplicates) {
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
     }
 
@@ -134,13 +134,7 @@ export class Edges {
     if (outcome === 'accepted') {
       this.hasOutage = false
     } else {
-      edge.diagnosis ??= loadRequests()
-        .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
-        // We diagnose again the next time a socket fails.
-        .catch(this.client.failures.reporter('diagnosing a socket'))
-        .then(() => {
-          edge.diagnosis = undefined
-        })
+      this.#diagnose(edge, outcome, isSilent)
     }
 
     if (this.failover !== undefined) {
@@ -181,6 +175,19 @@ export class Edges {
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
     this.client.tokens?.close()
     this.failover?.close()
+  }
+
+  /** Finds out why a socket has failed, unless that is already under way for this edge. */
+  #diagnose(edge: Edge, outcome: SocketOutcome, isSilent: boolean): void {
+    const wasAccepted = outcome === 'lost'
+
+    edge.diagnosis ??= loadRequests()
+      .then(({ diagnose }) => diagnose(edge, wasAccepted, isSilent))
+      // We diagnose again the next time a socket fails.
+      .catch(this.client.failures.reporter('diagnosing a socket'))
+      .then(() => {
+        edge.diagnosis = undefined
+      })
   }
 
   /**

@@ -58,7 +58,10 @@ export function roomErrorOf(
     const problem = `could not connect to ${edge}`
     return known === undefined
       ? new WaypostError('edge-unreachable', problem, { cause })
-      : new WaypostError('edge-unreachable', `${problem}: ${known.message}`, { cause, hint: known.hint })
+      : new WaypostError('edge-unreachable', `${problem}: ${known.message}`, {
+          cause,
+          hint: known.hint,
+        })
   }
 
   // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
@@ -84,7 +87,9 @@ export function roomErrorOf(
  * Reasons that are not listed here are refusals by the edge. Their error message simply includes
  * the refusal's name.
  */
-const END_ERRORS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
+const END_ERRORS: Partial<
+  Record<EndReason, { readonly code: ErrorCode; readonly message: string }>
+> = {
   left: { code: 'closed', message: 'the room was left' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {

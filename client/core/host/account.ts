@@ -1,4 +1,4 @@
-// Gives the feature `users` access to the client's login, and lets it replace the client's identity.
+// Gives the feature `users` access to the client's login, and lets it replace the identity.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, ConnectOptions, Waypost } from '../api.ts'

@@ -1,11 +1,17 @@
 // Validates the names, passphrases and directories that an application passes for its identities.
 // `what` names the call and the argument in error messages.
 
-import { IDENTITY_NAME_LENGTH_MAX, PASSPHRASE_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
+import {
+  IDENTITY_NAME_LENGTH_MAX,
+  PASSPHRASE_LENGTH_MAX,
+} from '../../../protocol/core/identity/storage/limits.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
 
-export function checkIdentityChoice(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {
+export function checkIdentityChoice(
+  what: string,
+  choice: IdentityChoice,
+): Exclude<IdentityChoice, string> {
   if (typeof choice === 'string') {
     checkName(what, choice)
     return { name: choice }
@@ -87,4 +93,3 @@ export function readPassphraseOption<Name extends string>(
 
   return passphrase
 }
-

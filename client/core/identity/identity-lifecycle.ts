@@ -43,7 +43,7 @@ export async function storageOfKey(storage: Storage, id: string, hasFormer: bool
 }
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
-export async function deleteLeftovers(storage: Storage, id: string): Promise<Changes> {
+export async function leftoverDeletions(storage: Storage, id: string): Promise<Changes> {
   const isUsable = (key: string) =>
     (USER_DATA.test(key) && !key.startsWith(ATTEMPTED)) || key.startsWith(keyFolder(id))
 
@@ -96,7 +96,8 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
 export const signedOutError = () =>
   new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
 
-export const replacedError = () => identityError('identity-replaced', 'this identity has been replaced')
+export const replacedError = () =>
+  identityError('identity-replaced', 'this identity has been replaced')
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits

@@ -28,7 +28,13 @@ import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } f
 import { checkOptions } from '../base/options.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { IdentityChoice } from '../base/types.ts'
-import { checkDirectory, checkIdentityChoice, checkName, checkPassphrase, readPassphraseOption } from './argument-checks.ts'
+import {
+  checkDirectory,
+  checkIdentityChoice,
+  checkName,
+  checkPassphrase,
+  readPassphraseOption,
+} from './argument-checks.ts'
 import { withDeviceSession } from './device-session.ts'
 import {
   type Database,
@@ -48,14 +54,14 @@ import {
   ATTEMPTED,
   announce,
   attemptAtEdge,
-  waitUntilSent,
   FIRST,
   FORMER,
-  deleteLeftovers,
+  leftoverDeletions,
   OUTDATED,
   replacedError,
   signedOutError,
   storageOfKey,
+  waitUntilSent,
   watchEnd,
 } from './identity-lifecycle.ts'
 import { rootFromSecret } from './identity-secret.ts'
@@ -265,7 +271,7 @@ async function exchangeRoot(
     return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
   }
 
-  const changes = new Map(isAccepted ? await deleteLeftovers(old.storage, id) : [])
+  const changes = new Map(isAccepted ? await leftoverDeletions(old.storage, id) : [])
 
   const formerRoots = await old.storage.list(FORMER)
   if (formerRoots.length === 0) {
@@ -420,7 +426,9 @@ export function identitiesIn(directory?: string): Identities {
 async function list(directory: string | undefined): Promise<readonly PersistentIdentity[]> {
   const { device } = await openDevice(directory)
   const names = [...(await device.names())].sort()
-  const all = await Promise.all(names.map(async (name) => describe(name, await readIdentity(device, name))))
+  const all = await Promise.all(
+    names.map(async (name) => describe(name, await readIdentity(device, name))),
+  )
 
   return all.filter((identity) => identity !== undefined)
 }
@@ -437,7 +445,10 @@ async function exportBackup(
   const unlock = readPassphraseOption('export', 'unlock', options)
   const { device, cryptography } = await openDevice(directory)
   const stored = await readIdentity(device, name)
-  const { secrets } = await decryptSecrets({ device, cryptography, name, passphrase: unlock }, stored)
+  const { secrets } = await decryptSecrets(
+    { device, cryptography, name, passphrase: unlock },
+    stored,
+  )
 
   const text = await makeBackup(cryptography, secrets.root, passphrase)
   wipe(secrets)
@@ -452,7 +463,10 @@ interface ProblemDescription {
 
 const BACKUP_PROBLEMS: Readonly<Record<BackupProblem, ProblemDescription>> = {
   damaged: { reason: 'backup-damaged', text: 'this text is not a complete backup; copy all of it' },
-  newer: { reason: 'backup-damaged', text: 'this backup is from a newer version of Waypost; update this application' },
+  newer: {
+    reason: 'backup-damaged',
+    text: 'this backup is from a newer version of Waypost; update this application',
+  },
   'wrong-passphrase': { reason: 'wrong-passphrase', text: 'the passphrase of the backup is wrong' },
 }
 
@@ -542,7 +556,10 @@ async function openDevice(
 }
 
 /** Returns undefined if there is no identity of this name. */
-async function readIdentity(device: Device, name: string): Promise<StoredIdentity | 'damaged' | undefined> {
+async function readIdentity(
+  device: Device,
+  name: string,
+): Promise<StoredIdentity | 'damaged' | undefined> {
   if (!(await device.names()).includes(name)) {
     return undefined
   }

@@ -88,7 +88,9 @@ class IndexedDb implements Database {
 
   add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
     const row = { rowKey: IDENTITY_ROW, ...identity }
-    const writing = this.#transact('readwrite', (store) => overwrites ? store.put(row) : store.add(row))
+    const writing = this.#transact('readwrite', (store) =>
+      overwrites ? store.put(row) : store.add(row),
+    )
 
     return isAccepted(writing)
   }

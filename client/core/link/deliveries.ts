@@ -138,7 +138,8 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
   },
   overloaded: {
     code: 'declined',
-    message: 'the peer rejected the message, because too many messages are waiting for a listener there',
+    message:
+      'the peer rejected the message, because too many messages are waiting for a listener there',
   },
   unwanted: { code: 'declined', message: 'the peer rejected the message' },
 }
@@ -147,4 +148,3 @@ export function rejectionError(cause: Rejection): WaypostError {
   const { code, message, ...options } = REJECTIONS[cause]
   return new WaypostError(code, message, { ...options, cause })
 }
-

@@ -464,7 +464,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   get status(): Omit<LinkStatus, 'streams'> {
     const link = this.#link
     const reason = this.#options.notDirect
-    const beforeNegotiation: DirectStatus = reason === undefined ? { state: 'idle' } : { state: 'off', reason }
+    const beforeNegotiation: DirectStatus =
+      reason === undefined ? { state: 'idle' } : { state: 'off', reason }
 
     return {
       peer: this.id,
@@ -558,7 +559,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.settings.shaper?.received(this, bytes)
 
-    // The machine learns the verdict once, and then once more when the message has been handled.
+    // The receiver may report several outcomes. The machine gets one verdict and one `consumed`.
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
       if (state !== 'undecided') {

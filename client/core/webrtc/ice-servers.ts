@@ -1,5 +1,5 @@
-// The ICE servers of a client's direct connections. Unless the application has its own servers, they
-// come from the edge. protocol/core/edge/turn/renewal.ts decides when to request TURN credentials.
+// The ICE servers of a client's direct connections. They come from the edge, unless the application
+// has its own. protocol/core/edge/turn/renewal.ts decides when to request TURN credentials.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import {

@@ -105,7 +105,8 @@ class WebRtcPath implements DirectPath {
         this.#connection.restartIce()
       }
 
-      await this.#connection.setLocalDescription(await this.#connection.createOffer())
+      const offer = await this.#connection.createOffer()
+      await this.#connection.setLocalDescription(offer)
       this.#reportDescription('offer', round)
     })
   }
@@ -120,8 +121,11 @@ class WebRtcPath implements DirectPath {
         return
       }
 
-      await this.#connection.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#connection) })
-      await this.#connection.setLocalDescription(await this.#connection.createAnswer())
+      const offerSdp = withCurrentRole(sdp, this.#connection)
+      await this.#connection.setRemoteDescription({ type: 'offer', sdp: offerSdp })
+
+      const answer = await this.#connection.createAnswer()
+      await this.#connection.setLocalDescription(answer)
       this.#reportDescription('answer', round)
       this.#roundApplied()
     })
@@ -138,7 +142,9 @@ class WebRtcPath implements DirectPath {
     for (const candidate of candidates) {
       // The browser may reject a candidate from a round that was rolled back, or of an unknown
       // type. The other candidates may still work.
-      this.#enqueue(() => this.#connection.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}))
+      this.#enqueue(() =>
+        this.#connection.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}),
+      )
     }
   }
 
@@ -286,7 +292,9 @@ class WebRtcPath implements DirectPath {
   }
 
   async #checkTurn(): Promise<void> {
-    this.usesTurn = (await selectedCandidateTypes(this.#connection)).includes('relay')
+    const types = await selectedCandidateTypes(this.#connection)
+    this.usesTurn = types.includes('relay')
+
     if (this.usesTurn && !this.#isClosed) {
       this.#listener.usesTurn()
     }
@@ -324,7 +332,8 @@ async function selectedCandidateTypes(connection: RTCPeerConnection): Promise<re
   // Most browsers name the selected pair in the transport's entry, but Firefox marks the pair.
   const selectedIds = new Set(entries.map((entry) => entry.selectedCandidatePairId))
   const pair = entries.find(
-    ({ type, id, selected }) => type === 'candidate-pair' && (selectedIds.has(id) || selected === true),
+    ({ type, id, selected }) =>
+      type === 'candidate-pair' && (selectedIds.has(id) || selected === true),
   )
   if (pair === undefined) {
     return []
