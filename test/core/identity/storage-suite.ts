@@ -215,7 +215,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
 }
 
 /** Additional checks for persistent storage, which outlives its client. */
-export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
+export const PERSISTENCE_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
   'retains all entries when it is reopened': async (host) => {
     const expected: Record<string, Uint8Array> = {}
     for (let round = 0; round < 4; round++) {

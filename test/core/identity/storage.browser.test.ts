@@ -5,7 +5,7 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { pageScript } from '../../support/page-script.ts'
-import { KEPT_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
+import { PERSISTENCE_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
 
 declare global {
   var storages: Pick<
@@ -18,7 +18,7 @@ declare global {
 
 const SOURCE = `
 export { openPersistentIdentity, identitiesIn } from './client/core/identity/identity-manager.ts'
-export { bytesOf, KEPT_CHECKS, STORAGE_CHECKS } from './test/core/identity/storage-suite.ts'`
+export { bytesOf, PERSISTENCE_CHECKS, STORAGE_CHECKS } from './test/core/identity/storage-suite.ts'`
 const DATABASE = 'waypost identity alice'
 
 let browser: TestBrowser
@@ -84,14 +84,14 @@ const closeBeforeNextTransaction = (page: Page) =>
   })
 
 describe('storage in IndexedDB', () => {
-  it.each(Object.keys({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', async (name) => {
+  it.each(Object.keys({ ...STORAGE_CHECKS, ...PERSISTENCE_CHECKS }))('%s', async (name) => {
     const tab = await page()
     await tab.evaluate(async (name) => {
       const host = {
         open: (name: string) => storages.openPersistentIdentity(name),
         forget: (name: string) => storages.identitiesIn().forget(name),
       }
-      await { ...storages.STORAGE_CHECKS, ...storages.KEPT_CHECKS }[name]?.(host)
+      await { ...storages.STORAGE_CHECKS, ...storages.PERSISTENCE_CHECKS }[name]?.(host)
     }, name)
   })
 

@@ -17,7 +17,7 @@ import { create, directory, here } from './identity-directory.ts'
 import {
   bytesOf,
   changesOf,
-  KEPT_CHECKS,
+  PERSISTENCE_CHECKS,
   STORAGE_CHECKS,
   type StorageHost,
 } from './storage-suite.ts'
@@ -43,7 +43,9 @@ function changeFile(sql: string): void {
 describe('storage in SQLite', () => {
   const host: StorageHost = { open, forget: (name) => here().forget(name) }
 
-  it.each(Object.entries({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', (_, check) => check(host))
+  it.each(Object.entries({ ...STORAGE_CHECKS, ...PERSISTENCE_CHECKS }))('%s', (_, check) =>
+    check(host),
+  )
 
   it('does not write keys or values to its files in plaintext', async () => {
     const { storage, release } = await open()

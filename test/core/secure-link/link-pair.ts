@@ -21,7 +21,7 @@ import { World } from '../../sim/simulator.ts'
 
 export type Kind = MessageType | 'record'
 
-export interface Carried {
+export interface Packet {
   readonly from: Party
   readonly to: Party
   readonly path: PathName
@@ -31,7 +31,7 @@ export interface Carried {
 }
 
 /** Returns the messages to deliver in place of the given one. */
-export type Carrier = (carried: Carried) => readonly Carried[]
+export type Interceptor = (carried: Packet) => readonly Packet[]
 
 export class Party {
   readonly name: string
@@ -39,7 +39,7 @@ export class Party {
   admits: () => boolean = () => true
   link!: SecureLink
   readonly paths = new Map<PathName, Path>()
-  heard: string[] = []
+  received: string[] = []
   drops: string[] = []
   up = new Set<PathName>()
   /** How many times a path has closed, and how many times the link has abandoned a path. */
@@ -51,7 +51,7 @@ export class Party {
     this.identity = identity
   }
 
-  says(path: PathName, channel: ChannelName, ...texts: readonly string[]): void {
+  send(path: PathName, channel: ChannelName, ...texts: readonly string[]): void {
     for (const text of texts) {
       this.link.transmit(path, channel, [utf8(text)])
     }
@@ -61,24 +61,24 @@ export class Party {
 /** The addresses and sessions as an honest room reports them. */
 export const HONEST = { addresses: [11, 22], lives: [1, 2] } as const
 
-export interface Said {
+export interface RoomReport {
   readonly addresses: readonly [number, number]
   readonly lives: readonly [number, number]
 }
 
-export class Two {
+export class LinkPair {
   readonly #world = new World('link pair')
   readonly suite: Suite
   readonly a: Party
   readonly b: Party
-  readonly carried: Carried[] = []
-  carrier: Carrier = (carried) => [carried]
+  readonly carried: Packet[] = []
+  interceptor: Interceptor = (carried) => [carried]
   /**
    * The handshake message that party `a` sent with its join, if the room reports having delivered
    * it to party `b`.
    */
   hello: Hello | undefined
-  #queue: Carried[] = []
+  #queue: Packet[] = []
 
   private constructor(suite: Suite, a: Identity, b: Identity) {
     this.suite = suite
@@ -88,9 +88,9 @@ export class Two {
     this.reloads(this.b)
   }
 
-  static async of(suite: Suite): Promise<Two> {
+  static async of(suite: Suite): Promise<LinkPair> {
     const [a, b] = [await identityOf(suite, 1), await identityOf(suite, 2)]
-    return new Two(suite, a, b)
+    return new LinkPair(suite, a, b)
   }
 
   other(party: Party): Party {
@@ -120,7 +120,7 @@ export class Two {
         }),
       },
       {
-        frame: (path, bytes) => party.heard.push(`${path} ${new TextDecoder().decode(bytes)}`),
+        frame: (path, bytes) => party.received.push(`${path} ${new TextDecoder().decode(bytes)}`),
         pathUp: (path) => void party.up.add(path),
         pathDown: (path) => {
           party.up.delete(path)
@@ -135,12 +135,12 @@ export class Two {
    * Opens a relay path for both parties. `toA` and `toB` are the addresses and sessions that the
    * room reports to each party. By default the room reports them truthfully.
    */
-  room(toA: Said = HONEST, toB: Said = HONEST): void {
+  room(toA: RoomReport = HONEST, toB: RoomReport = HONEST): void {
     this.#relay(this.a, toA, 0)
     this.#relay(this.b, toB, 1)
   }
 
-  #relay(party: Party, { addresses, lives }: Said, us: 0 | 1): void {
+  #relay(party: Party, { addresses, lives }: RoomReport, us: 0 | 1): void {
     this.#down(party, 'relay')
     const place = (who: 0 | 1) => ({
       address: addresses[who],
@@ -201,7 +201,7 @@ export class Two {
     this.#queue.push({ from, to: this.other(from), path, channel, kind, bytes: bytes.slice() })
   }
 
-  arrives({ to, path: via, channel, bytes }: Carried): void {
+  arrives({ to, path: via, channel, bytes }: Packet): void {
     const path = to.paths.get(via)
     if (path !== undefined) {
       to.link.receive(path, channel, bytes.slice())
@@ -219,7 +219,7 @@ export class Two {
         idle = -1
         this.carried.push(carried)
 
-        for (const instead of this.carrier(carried)) {
+        for (const instead of this.interceptor(carried)) {
           this.arrives(instead)
         }
       }
@@ -244,16 +244,16 @@ export class Two {
    */
   async talk(path: PathName = 'relay'): Promise<boolean> {
     const word = `~${this.carried.length}`
-    this.a.says(path, 'control', `${word}a`)
-    this.b.says(path, 'control', `${word}b`)
+    this.a.send(path, 'control', `${word}a`)
+    this.b.send(path, 'control', `${word}b`)
     await this.settles()
 
     const times = (party: Party, text: string) =>
-      party.heard.filter((heard) => heard === `${path} ${text}`).length
+      party.received.filter((heard) => heard === `${path} ${text}`).length
     return times(this.b, `${word}a`) === 1 && times(this.a, `${word}b`) === 1
   }
 
-  of(kind: Kind): Carried[] {
+  of(kind: Kind): Packet[] {
     return this.carried.filter((carried) => carried.kind === kind)
   }
 

@@ -4,23 +4,30 @@
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { makeHello } from '../../../protocol/core/session/handshake/hello.ts'
-import { type Carried, expectUndisturbed, HONEST, identityOf, pureSuite, Two } from './link-pair.ts'
+import {
+  expectUndisturbed,
+  HONEST,
+  identityOf,
+  LinkPair,
+  type Packet,
+  pureSuite,
+} from './link-pair.ts'
 
 const suite = await pureSuite()
 const [hello, old] = [await makeHello(suite), await makeHello(suite)]
 
-let two: Two
+let two: LinkPair
 afterEach(() => two.close())
 
-async function met(): Promise<Two> {
-  two = await Two.of(suite)
+async function met(): Promise<LinkPair> {
+  two = await LinkPair.of(suite)
   await two.meet()
   expect(await two.talk()).toBe(true)
 
   return two
 }
 
-async function connected(): Promise<Two> {
+async function connected(): Promise<LinkPair> {
   await met()
   two.connects()
   await two.settles()
@@ -30,7 +37,7 @@ async function connected(): Promise<Two> {
 }
 
 /** Connects both parties, reloads the page of party `a`, and connects them again. */
-async function reloaded(): Promise<Two> {
+async function reloaded(): Promise<LinkPair> {
   await met()
   two.reloads(two.a)
   const lives = [3, HONEST.lives[1]] as const
@@ -54,7 +61,7 @@ describe('a dishonest room', () => {
       { ...HONEST, lives: [9, 2] as const },
     ],
   ])('blocks the handshake by lying %s, but only until it stops lying', async (_, toA, toB) => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     two.room(toA, toB)
     two.a.link.want()
     two.b.link.want()
@@ -84,16 +91,16 @@ describe('an attacker on a direct connection', () => {
 
   it('achieves nothing more than closing that connection by swapping two ordered records', async () => {
     await connected()
-    const kept: Carried[] = []
-    two.carrier = (carried) => {
+    const kept: Packet[] = []
+    two.interceptor = (carried) => {
       kept.push(carried)
       return []
     }
-    two.a.says('webrtc', 'bulk', '~1')
+    two.a.send('webrtc', 'bulk', '~1')
     await two.settles()
-    two.a.says('webrtc', 'bulk', '~2')
+    two.a.send('webrtc', 'bulk', '~2')
     await two.settles()
-    two.carrier = (carried) => [carried]
+    two.interceptor = (carried) => [carried]
 
     for (const carried of kept.reverse()) {
       two.arrives(carried)
@@ -101,14 +108,14 @@ describe('an attacker on a direct connection', () => {
 
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 1])
-    expect(two.b.heard).not.toContain('webrtc ~2')
+    expect(two.b.received).not.toContain('webrtc ~2')
     expect(await two.talk()).toBe(true)
   })
 
   it('cannot end the connection with late records from the previous session', async () => {
     await connected()
-    const kept: Carried[] = []
-    two.carrier = (carried) => {
+    const kept: Packet[] = []
+    two.interceptor = (carried) => {
       if (carried.channel !== 'bulk') {
         return [carried]
       }
@@ -118,14 +125,14 @@ describe('an attacker on a direct connection', () => {
     }
 
     for (const party of [two.a, two.b]) {
-      party.says('webrtc', 'bulk', '~left over')
+      party.send('webrtc', 'bulk', '~left over')
     }
 
     await two.settles()
     two.a.link.unanswered()
     await two.after(2_000)
     expect(await two.talk('webrtc')).toBe(true)
-    two.carrier = (carried) => [carried]
+    two.interceptor = (carried) => [carried]
 
     for (const carried of kept) {
       two.arrives(carried)
@@ -133,34 +140,34 @@ describe('an attacker on a direct connection', () => {
 
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 0])
-    two.a.says('webrtc', 'bulk', '~new')
+    two.a.send('webrtc', 'bulk', '~new')
     await two.settles()
-    expect(two.b.heard.at(-1)).toBe('webrtc ~new')
+    expect(two.b.received.at(-1)).toBe('webrtc ~new')
 
     // Once a record from the new session has arrived, another old record does end the connection.
-    two.arrives(kept[0] as Carried)
+    two.arrives(kept[0] as Packet)
     await two.settles()
     expect(two.b.givenUp).toBe(1)
   })
 
   it('does no harm by dropping, swapping and repeating unordered records', async () => {
     await connected()
-    two.carrier = (carried) => (carried.path === 'webrtc' ? [] : [carried])
+    two.interceptor = (carried) => (carried.path === 'webrtc' ? [] : [carried])
 
     for (const text of ['~1', '~2', '~3', '~4']) {
-      two.a.says('webrtc', 'gossip', text)
+      two.a.send('webrtc', 'gossip', text)
       await two.settles()
     }
 
     const [one, , three, four] = two.carried.filter(
       ({ channel }) => channel === 'gossip',
-    ) as Carried[]
+    ) as Packet[]
     for (const carried of [four, one, three, one, four]) {
-      two.arrives(carried as Carried)
+      two.arrives(carried as Packet)
     }
 
     await two.settles()
-    expect(two.b.heard.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
+    expect(two.b.received.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
     expect(two.b.givenUp).toBe(0)
   })
 })
@@ -172,7 +179,7 @@ describe('a room that replays or reorders messages', () => {
   ])('cannot cause duplicates or an outage by replaying %s and its records', async (_, begin) => {
     await begin()
     const { length } = two.carried
-    const heard = two.b.heard.length + two.a.heard.length
+    const heard = two.b.received.length + two.a.received.length
     const before = [two.a, two.b].map(({ downs }) => downs)
 
     for (const pauseMs of [0, 5_000, 30_000]) {
@@ -187,19 +194,19 @@ describe('a room that replays or reorders messages', () => {
     }
 
     expect([two.a, two.b].map(({ downs }) => downs)).toEqual(before)
-    expect(two.a.heard.length + two.b.heard.length).toBe(heard + 6)
+    expect(two.a.received.length + two.b.received.length).toBe(heard + 6)
 
     // Replayed M1 messages are answered, but those handshakes never complete.
     expect(two.of('m3').length).toBeLessThanOrEqual(1 + 12)
   })
 
   it('does not keep the link from opening by sending each message twice', async () => {
-    two = await Two.of(suite)
-    two.carrier = (carried) => [carried, carried]
+    two = await LinkPair.of(suite)
+    two.interceptor = (carried) => [carried, carried]
     await two.meet()
     expect(await two.talk()).toBe(true)
     two.connects()
-    two.carrier = (carried) => (carried.path === 'relay' ? [carried, carried] : [carried])
+    two.interceptor = (carried) => (carried.path === 'relay' ? [carried, carried] : [carried])
     await two.settles()
     expect(await two.talk('webrtc')).toBe(true)
     two.reloads(two.a)
@@ -212,8 +219,8 @@ describe('a room that replays or reorders messages', () => {
   })
 
   it('does not keep the link from opening by reflecting each message', async () => {
-    two = await Two.of(suite)
-    two.carrier = (carried) => [
+    two = await LinkPair.of(suite)
+    two.interceptor = (carried) => [
       { ...carried, to: carried.from },
       carried,
       { ...carried, to: carried.from },
@@ -221,20 +228,20 @@ describe('a room that replays or reorders messages', () => {
 
     await two.meet()
     expect(await two.talk()).toBe(true)
-    expect(two.a.heard.length + two.b.heard.length).toBe(2)
+    expect(two.a.received.length + two.b.received.length).toBe(2)
     expectUndisturbed(two.a, two.b)
   })
 
   it('cannot cause lost or duplicated messages by reordering them', async () => {
     await met()
-    const kept: Carried[] = []
-    two.carrier = (carried) => {
+    const kept: Packet[] = []
+    two.interceptor = (carried) => {
       kept.push(carried)
       return []
     }
     const texts = Array.from({ length: 30 }, (_, i) => `~word ${i}`)
     for (const text of texts) {
-      two.a.says('relay', 'control', text)
+      two.a.send('relay', 'control', text)
       await two.settles()
     }
 
@@ -243,7 +250,7 @@ describe('a room that replays or reorders messages', () => {
     }
 
     await two.settles()
-    expect(two.b.heard.slice(-30)).toEqual(texts.map((text) => `relay ${text}`).reverse())
+    expect(two.b.received.slice(-30)).toEqual(texts.map((text) => `relay ${text}`).reverse())
     expectUndisturbed(two.a, two.b)
   })
 })
@@ -274,7 +281,7 @@ function changedAt(at: number): Uint8Array {
 
 describe('a hello that is sent with the join', () => {
   it('is answered immediately, so no separate M1 message is sent', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     await greeted()
     expect(two.carried.slice(0, 3).map(({ kind }) => kind)).toEqual(['m2', 'm3', 'record'])
     expect(await two.talk()).toBe(true)
@@ -291,7 +298,7 @@ describe('a hello that is sent with the join', () => {
     ['is truncated', [hello.m1.subarray(1)]],
     ['is followed by an older hello', [hello.m1, old.m1]],
   ])('delays the handshake by only a second if it %s', async (_, heard) => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     await greeted(heard)
     expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
     await two.after(1_100)
@@ -300,7 +307,7 @@ describe('a hello that is sent with the join', () => {
   })
 
   it('has no effect when the room repeats it later', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     await greeted()
 
     for (const pauseMs of [0, 5_000, 60_000]) {
@@ -314,7 +321,7 @@ describe('a hello that is sent with the join', () => {
   })
 
   it('does not reveal the initiator’s identity if the wrong peer answers it', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     two.reloads(two.b, await identityOf(suite, 3))
     await greeted()
     expect(two.a.drops).toContain('wrong-peer')
@@ -324,7 +331,7 @@ describe('a hello that is sent with the join', () => {
 
 describe('an impostor', () => {
   it('cannot answer on behalf of a peer, or prevent that peer from answering', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     const thief = { id: two.b.identity.id, key: (await identityOf(suite, 3)).key }
     two.reloads(two.b, thief)
     await two.meet()
@@ -338,7 +345,7 @@ describe('an impostor', () => {
   })
 
   it('cannot dial on behalf of a peer', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     two.reloads(two.a, await identityOf(suite, 3))
     await two.meet()
     await two.settles()
@@ -360,7 +367,7 @@ describe('a relay that drops the last handshake message, and is then replaced', 
     [0, 'renews its keys', true],
   ])('delays the next relay by %i s if the link %s', async (seconds, _, renews) => {
     await met()
-    two.carrier = (carried) => (carried.kind === 'm3' ? [] : [carried])
+    two.interceptor = (carried) => (carried.kind === 'm3' ? [] : [carried])
     two.b.link.unanswered()
     await two.after(100)
 
@@ -368,7 +375,7 @@ describe('a relay that drops the last handshake message, and is then replaced', 
       two.b.link.unanswered()
     }
 
-    two.carrier = (carried) => [carried]
+    two.interceptor = (carried) => [carried]
     two.room()
     let waited = 0
     for (await two.after(100); waited < 10 && !(await two.talk()); waited++) {

@@ -8,22 +8,22 @@ import {
   HELD_RECORDS_MAX,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import {
-  type Carried,
   expectUndisturbed,
   HONEST,
   identityOf,
   type Kind,
+  LinkPair,
+  type Packet,
   pureSuite,
-  Two,
 } from './link-pair.ts'
 
 const suite = await pureSuite()
 
-let two: Two
+let two: LinkPair
 afterEach(() => two.close())
 
-async function met(): Promise<Two> {
-  two = await Two.of(suite)
+async function met(): Promise<LinkPair> {
+  two = await LinkPair.of(suite)
   await two.meet()
   expect(await two.talk()).toBe(true)
 
@@ -55,7 +55,7 @@ describe('a flood', () => {
       })
 
       const [like] = two.of('m1')
-      two.arrives({ ...(like as Carried), bytes: m1 })
+      two.arrives({ ...(like as Packet), bytes: m1 })
       await two.settles()
     }
 
@@ -71,9 +71,9 @@ describe('a flood', () => {
   ])(
     'of %s records is buffered only up to a limit before the link has keys',
     async (_, bytes, most) => {
-      two = await Two.of(suite)
+      two = await LinkPair.of(suite)
       const junk = new Uint8Array(bytes)
-      two.carrier = (carried) =>
+      two.interceptor = (carried) =>
         carried.kind === 'm2'
           ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
           : [carried]
@@ -87,7 +87,7 @@ describe('a flood', () => {
   )
 
   it('of records is dropped if no handshake is running', async () => {
-    two = await Two.of(suite)
+    two = await LinkPair.of(suite)
     two.room()
     const like = {
       from: two.a,
@@ -129,8 +129,8 @@ describe('a flipped bit', () => {
 
   /** Delivers damaged copies of the first message of this kind, and then the real one. */
   async function spoils(kind: Kind): Promise<void> {
-    const kept: Carried[] = []
-    two.carrier = (carried) => {
+    const kept: Packet[] = []
+    two.interceptor = (carried) => {
       if (carried.kind !== kind || kept.length > 0) {
         return [carried]
       }
@@ -140,7 +140,7 @@ describe('a flipped bit', () => {
     }
 
     await two.settles()
-    const [right] = kept as [Carried]
+    const [right] = kept as [Packet]
     for (const bytes of flipped(right.bytes)) {
       two.arrives({ ...right, bytes })
       await two.settles()
@@ -159,7 +159,7 @@ describe('a flipped bit', () => {
   it.each(['m1', 'm2', 'm3', 'record'] as const)(
     'in %s is rejected, and the real message is accepted',
     async (kind) => {
-      two = await Two.of(suite)
+      two = await LinkPair.of(suite)
       two.room()
       two.a.link.want()
       await spoils(kind)
@@ -171,7 +171,7 @@ describe('a flipped bit', () => {
       }
 
       expect([two.of('m1').length, two.of('m3').length]).toEqual([1, 1])
-      expect(two.a.heard.length + two.b.heard.length).toBe(2)
+      expect(two.a.received.length + two.b.received.length).toBe(2)
       expectUndisturbed(two.a, two.b)
     },
   )
