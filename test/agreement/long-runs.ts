@@ -1,5 +1,4 @@
-// Runs agreements at sizes that would take too long for `npm test`. protocol/agreement/README.md
-// has the latest results.
+// Runs agreements at sizes that would take too long for `npm test`.
 
 import { Random } from '../sim/random.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'

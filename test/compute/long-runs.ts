@@ -1,5 +1,4 @@
 // Runs compute with eight pages, and runs simulations that would take too long for `npm test`.
-// protocol/compute/README.md has the results.
 
 import { behind } from '../nat/long-runs.ts'
 import { TestBrowser } from '../support/browser.ts'

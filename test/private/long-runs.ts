@@ -1,5 +1,4 @@
-// Runs private routes at sizes that would take too long for `npm test`. protocol/private/README.md
-// has the latest results.
+// Runs private routes at sizes that would take too long for `npm test`.
 
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { hopPercent, userBytes } from './cost.ts'

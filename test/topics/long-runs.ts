@@ -1,5 +1,4 @@
-// Runs topics at sizes that would take too long for `npm test`. protocol/topics/README.md has the
-// latest results.
+// Runs topics at sizes that would take too long for `npm test`.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { compareClusters } from './simulation/planetlab.ts'

@@ -1,5 +1,4 @@
-// Tests how two peers open, maintain and give up a direct connection. Each test covers one scenario
-// from protocol/core/webrtc/negotiation/README.md.
+// Tests how two peers open, maintain and give up a direct connection.
 
 import { describe, expect, it } from 'vitest'
 import {
