@@ -16,7 +16,7 @@ const LIFETIME_MS = 3_600_000
 
 // These are defined here, because importing the client's helpers would make a server load the whole
 // client.
-const bytesOf = (text: string) => new TextEncoder().encode(text)
+const utf8 = (text: string) => new TextEncoder().encode(text)
 const base64url = (bytes: Uint8Array) =>
   btoa(String.fromCharCode(...bytes))
     .replaceAll('+', '-')
@@ -42,22 +42,22 @@ export async function createToken(secret: string, access: Access): Promise<strin
     throw new TypeError(`createToken: ${problem}`)
   }
 
-  const { userId: sub, expiresAt, loggedInAt, issuedAt = new Date(), ...rest } = access
-  const exp = Math.floor((expiresAt?.getTime() ?? Date.now() + LIFETIME_MS) / 1_000)
-  const parts = [
-    { alg: 'HS256', typ: 'JWT' },
-    {
-      ...rest,
-      sub,
-      exp,
-      iat: issuedAt.getTime() / 1_000,
-      loggedInAt: loggedInAt && loggedInAt.getTime() / 1_000,
-      aud: TOKEN_AUDIENCE,
-      jti: crypto.randomUUID(),
-    },
-  ]
+  const { userId, expiresAt, loggedInAt, issuedAt = new Date(), ...rights } = access
+  const expiresAtMs = expiresAt?.getTime() ?? Date.now() + LIFETIME_MS
 
-  const signed = parts.map((part) => base64url(bytesOf(JSON.stringify(part)))).join('.')
+  // A JWT counts its times in seconds.
+  const header = { alg: 'HS256', typ: 'JWT' }
+  const payload = {
+    ...rights,
+    sub: userId,
+    exp: Math.floor(expiresAtMs / 1_000),
+    iat: issuedAt.getTime() / 1_000,
+    loggedInAt: loggedInAt && loggedInAt.getTime() / 1_000,
+    aud: TOKEN_AUDIENCE,
+    jti: crypto.randomUUID(),
+  }
+
+  const signed = [header, payload].map((part) => base64url(utf8(JSON.stringify(part)))).join('.')
   const token = `${signed}.${await hmac(secret, signed)}`
   if (token.length <= TOKEN_LENGTH_MAX) {
     return token
@@ -103,14 +103,14 @@ export async function createIdentitySecret(
     throw new TypeError('createIdentitySecret: version must be a positive integer')
   }
 
-  return (
-    IDENTITY_SECRET_PREFIX +
-    (await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`))
-  )
+  const mac = await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`)
+  return IDENTITY_SECRET_PREFIX + mac
 }
 
 async function hmac(secret: string, text: string): Promise<string> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' }
-  const key = await crypto.subtle.importKey('raw', bytesOf(secret), algorithm, false, ['sign'])
-  return base64url(new Uint8Array(await crypto.subtle.sign('HMAC', key, bytesOf(text))))
+  const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign'])
+  const mac = await crypto.subtle.sign('HMAC', key, utf8(text))
+
+  return base64url(new Uint8Array(mac))
 }

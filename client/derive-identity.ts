@@ -12,10 +12,12 @@ type Purpose = Parameters<typeof featureSecret>[2]
 export async function deriveIdentity(secret: string, purpose: Purpose) {
   const suite = await openSuite()
   const root = await rootFromSecret(suite.hash, () => secret)
-  const { id, key } = await withSession(suite, await identityFromRoot(suite, root))
+  const identity = await identityFromRoot(suite, root)
+  const { id, key } = await withSession(suite, identity)
 
   const featureKey = await suite.hash.hmac(root, FEATURE_KEY_LABEL)
-  const kemKeys = await suite.kem.keyPair(await featureSecret(suite, featureKey, purpose))
+  const kemSeed = await featureSecret(suite, featureKey, purpose)
+  const kemKeys = await suite.kem.keyPair(kemSeed)
 
   return { id, key, kemKeys }
 }

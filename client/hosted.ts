@@ -56,7 +56,8 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
 
   // Unlike `connect()`, this starts no reports, because there is no device to report on.
   const edges = new Edges([edge], { ...parts, fetch, sockets })
-  const client = createClient({ ...parts, edges }, await loadFeatures(options.features, true))
+  const features = await loadFeatures(options.features, true)
+  const client = createClient({ ...parts, edges }, features)
   await started(client)
 
   return client.api

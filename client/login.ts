@@ -22,21 +22,25 @@ import { LoginSession, secretIn, signedOutError } from './core/edge/login-sessio
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
 import { identityNameOf } from './core/identity/identity-name.ts'
 
+/** Matches the result of `encodeURIComponent`, which turns a user id into an identity's name. */
+const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
+
 /** `waypost/node` adds the folder in which identities are stored. */
 type LoginOptions = ConnectOptions & { readonly directory?: string }
 
 export async function connectWithLogin(
-  { auth, secret, directory, ...options }: LoginOptions,
+  { auth: authOption, secret, directory, ...options }: LoginOptions,
   sentRequest: FirstRequest | undefined,
   open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
 ): Promise<WaypostClient> {
+  const auth = authOption as Auth
   const given = { auth, secret, ...options } as ConnectOptions
   checkLoginOptions(given)
 
-  const lastUser = new LastUser(auth as Auth, directory)
-  const request = sentRequest ?? sendFirstRequest(auth as Auth, given, await lastUser.get())
-  const isReplacing = options.replace?.identity === true
-  const { session, firstGrant } = await logIn(auth as Auth, lastUser, request, options.signal)
+  // Find out who is logged in.
+  const lastUser = new LastUser(auth, directory)
+  const request = sentRequest ?? sendFirstRequest(auth, given, await lastUser.get())
+  const { session, firstGrant } = await logIn(auth, lastUser, request, options.signal)
   if (secret !== undefined && firstGrant !== undefined) {
     checkOwnSecret(firstGrant)
   }
@@ -45,11 +49,15 @@ export async function connectWithLogin(
   const { userId } = session
   const name = await identityNameOf(userId)
 
+  // A device that does not have the identity yet derives it from a secret. That comes from the
+  // server, unless the page passes its own.
   let identitySecret: IdentitySecret = async () =>
     firstGrant?.secret ?? secretIn(await session.request({ action: 'connect', wantsSecret: true }))
 
+  const isReplacing = options.replace?.identity === true
   if (isReplacing) {
-    identitySecret = (await session.beginReplacement({ wantsSecret: secret === undefined })).secret
+    const replacement = await session.beginReplacement({ wantsSecret: secret === undefined })
+    identitySecret = replacement.secret
   }
 
   if (secret !== undefined) {
@@ -65,15 +73,20 @@ export async function connectWithLogin(
     await markOutdated({ name, directory, unlessId: isReplacing ? undefined : firstGrant?.id })
   }
 
-  // `token` is for the second client that a replacement connects.
+  // The token is for the second client that a replacement connects.
+  const token = async () => {
+    const grant = await session.request({ action: 'connect' })
+    return grant.token
+  }
+
   const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
-  const token = async () => (await session.request({ action: 'connect' })).token
   const client = await open({ ...options, identity, token }, session).catch((error) => {
     const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
     throw isConflict ? conflictError(session) : error
   })
-  const waypost = client.api
 
+  // The identity that we have opened must be the one that the server knows for this user.
+  const waypost = client.api
   const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
   if (currentId !== waypost.id) {
     await waypost.close()
@@ -202,7 +215,7 @@ class LastUser {
     }
 
     const [only, ...others] = await identitiesIn(this.#directory).list()
-    const isUserId = only !== undefined && /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/.test(only.name)
+    const isUserId = only !== undefined && URI_COMPONENT.test(only.name)
     return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
   }
 
@@ -219,7 +232,12 @@ class LastUser {
 
   /** Calls `changed` when another tab changes the user. Returns a function that stops watching. */
   watch(changed: () => void): () => void {
-    const listener = ({ key }: StorageEvent) => key === this.#key && changed()
+    const listener = ({ key }: StorageEvent) => {
+      if (key === this.#key) {
+        changed()
+      }
+    }
+
     globalThis.addEventListener?.('storage', listener)
     return () => globalThis.removeEventListener?.('storage', listener)
   }

@@ -23,9 +23,9 @@ import type {
 } from './documents/index.ts'
 import { connect, identities } from './index.ts'
 import {
-  type Follow,
+  type FollowList,
   type HandleStatus,
-  type Kind,
+  type HandleKind,
   type ListStatus,
   type Pending,
   useHandle,
@@ -61,7 +61,7 @@ export {
 /** The clients that have closed, with the reason. */
 const closed = new WeakMap<Waypost, WaypostError | undefined>()
 
-const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, unknown> = {
+const CLIENTS: HandleKind<true, string | readonly string[], ConnectOptions, Waypost, unknown> = {
   open(_, edge, options) {
     const connecting = connect(edge, options)
     connecting.then(
@@ -117,11 +117,11 @@ export function useWaypost(
   const lastClient = useLastClient(waypost)
   const connecting = handleStatus.state === 'closed' ? undefined : (opening as Connecting)
 
-  const signOut: Waypost['signOut'] = async (how) => {
+  const signOut: Waypost['signOut'] = async (signOutOptions) => {
     // With `auth`, only the client knows whose identity it has opened.
     const client = options?.auth ? lastClient : waypost
     if (client !== undefined) {
-      return client.signOut(how)
+      return client.signOut(signOutOptions)
     }
 
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
@@ -129,15 +129,15 @@ export function useWaypost(
       throw new WaypostError('closed', 'there is no open client or identity to sign out')
     }
 
-    if (
-      status.state === 'closed' &&
-      !(await identities.list()).some((each) => each.name === name)
-    ) {
-      return
+    if (status.state === 'closed') {
+      const stored = await identities.list()
+      if (!stored.some((identity) => identity.name === name)) {
+        return
+      }
     }
 
-    // Even a removed device must ask, because the removal is only an edge's word.
-    if (how?.discardUnsent) {
+    // The user must agree even on a removed device, because only an edge has reported the removal.
+    if (signOutOptions?.discardUnsent) {
       return identities.forget(name)
     }
 
@@ -171,7 +171,7 @@ async function loadAndOpenDocument(
     : openDocument(parent as Waypost | Promise<Waypost>, name, options)
 }
 
-const DOCUMENTS: Kind<
+const DOCUMENTS: HandleKind<
   Waypost | JoinedRoom,
   DocumentName | true,
   DocumentOptions,
@@ -254,15 +254,17 @@ export function useContent<Value>(
   return useSelected(document?.doc, watch, select)
 }
 
-const HISTORIES: Kind<
+const HISTORIES: HandleKind<
   Waypost,
   string,
   MailHistoryOptions<unknown>,
   MailHistory,
   Pick<MailHistory, 'messages'>
 > = {
-  open: async (waypost, name, options) =>
-    (await loadDocuments()).openMailHistory<unknown>(waypost, name, options),
+  async open(waypost, name, options) {
+    const { openMailHistory } = await loadDocuments()
+    return openMailHistory<unknown>(waypost, name, options)
+  },
   watch: (history, changed) => [history.on('change', changed)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
   isReadableWhenClosed: true,
@@ -289,9 +291,10 @@ export function useMailHistory<Content = unknown, Name extends ChannelName = nev
   >
 }
 
-const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {
+const followDocuments: FollowList<Waypost, ListedDocument> = async (waypost, show, signal) => {
   const { watchDocuments } = await loadDocuments()
   signal.throwIfAborted()
+
   const failed = Promise.withResolvers<never>()
   const stop = watchDocuments(waypost, (list, error) => (error ? failed.reject(error) : show(list)))
   await orAborted(failed.promise, signal).finally(stop)
@@ -316,7 +319,7 @@ export function useDocuments(
  */
 const DEVICES_REFRESH_MS = 15_000
 
-const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => {
+const followDevices: FollowList<Waypost, Device> = async (waypost, show, signal) => {
   const { listDevices } = await loadCode(() => import('./users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
@@ -339,9 +342,11 @@ export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | unde
   return useList(waypost, followDevices, isOnline)
 }
 
-const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
-  open: async (waypost, name, options) =>
-    (await loadCode(() => import('./topics/index.ts'))).openTopic(waypost, name, options),
+const TOPICS: HandleKind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
+  async open(waypost, name, options) {
+    const { openTopic } = await loadCode(() => import('./topics/index.ts'))
+    return openTopic(waypost, name, options)
+  },
   watch: (topic, changed) => [topic.on('state', changed), topic.on('size', changed)],
   read: ({ state, error, size }) => ({ state, error, size }),
 }

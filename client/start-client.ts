@@ -18,7 +18,7 @@ const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
 /** What the first script hands over. */
-export interface Start {
+export interface Handover {
   readonly parts: FirstParts
   readonly urls: readonly URL[]
   readonly firstEdge: Edge
@@ -26,7 +26,7 @@ export interface Start {
 
 /** Resolves when the client may be handed to the application. */
 export async function startClient(
-  { parts, urls, firstEdge }: Start,
+  { parts, urls, firstEdge }: Handover,
   features: LoadedFeatures,
   { iceServers: chosenServers, debug, signal }: ConnectOptions,
 ): Promise<WaypostClient> {
@@ -83,13 +83,14 @@ function startBackgroundWork(client: WaypostClient): void {
 
     loadRequests(options).catch(failures.reporter('preparing for outages'))
     loadReports(options)
-      .then((code) => client.isClosed || code.open?.(client.api))
+      .then((code) => (client.isClosed ? undefined : code.open?.(client.api)))
       .catch(failures.reporter('starting the reports'))
   })
 }
 
 async function restoreBlocked(client: WaypostClient): Promise<void> {
-  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? []) {
+  const entries = await client.parts.storage?.list(BLOCKED)
+  for (const [key] of entries ?? []) {
     setBlocked(client, key.slice(BLOCKED.length), true)
   }
 }
@@ -103,11 +104,10 @@ export async function started(
   signal = new AbortController().signal,
 ): Promise<void> {
   void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
+
   try {
-    await orAborted(
-      Promise.all([restoreBlocked(client), client.features?.extensions.ready]),
-      signal,
-    )
+    const ready = Promise.all([restoreBlocked(client), client.features?.extensions.ready])
+    await orAborted(ready, signal)
   } catch (problem) {
     await client.close(problem instanceof WaypostError ? problem : undefined)
     throw problem

@@ -70,9 +70,10 @@ export async function openParts(
   // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
   // round trip.
   const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
-  const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
-    ?.getBuiltinModule
-  const sockets = isNode ? await loadNodeSockets() : undefined
+
+  const { process } = globalThis as { process?: { getBuiltinModule?: unknown } }
+  const sockets = process?.getBuiltinModule ? await loadNodeSockets() : undefined
+
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)

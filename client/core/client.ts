@@ -26,6 +26,7 @@ import type {
   JoinOptions,
   MailOptions,
   Room,
+  SignOutOptions,
   Status,
   To,
   Via,
@@ -38,8 +39,9 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/types.ts'
-import { Channels, loadStreams } from './channels/channels.ts'
+import { addressOf, belongsTo, type ClientReport, type Endpoint, type LinkStatus } from './base/types.ts'
+import { Channels } from './channels/channels.ts'
+import { loadStreams } from './channels/named-channel.ts'
 import {
   type ChannelOwner,
   type OwnerSendOptions,
@@ -55,10 +57,9 @@ import { type ClientFeatures, type Monitor, ROUTER_OPTIONS, type Tracer } from '
 import { declineMail } from './link/decline-mail.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-room.ts'
+import { ActiveRoom, type ActiveRoomOwner, type ActiveRoomOptions } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
-import type { RoomConnection } from './room/room-connection.ts'
-import { wrongPasswordError } from './room/room-connection.ts'
+import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
 import { RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
@@ -84,7 +85,7 @@ export function clientOf(waypost: object): WaypostClient {
   return client
 }
 
-export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener {
+export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
@@ -112,8 +113,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly views = new Map<string, RoomView>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
+  /** The rooms that we are leaving, each with the promise that its last messages are delivered. */
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
-  readonly #chosen: readonly string[]
+  readonly #featureNames: readonly string[]
   readonly #openUsers: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
@@ -124,7 +126,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     this.parts = parts
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
-    this.#chosen = setup.chosen
+    this.#featureNames = setup.chosen
     this.#openUsers = lazy(async () => {
       await setup.openUsers(this.api)
       this.checkUsers()
@@ -152,31 +154,30 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       parts.tokens.onChange = this.#statusChanged
     }
 
+    this.api = this.#createApi()
+    clients.set(this.api, this)
+  }
+
+  #createApi(): Waypost {
+    const { id, connectionId } = this.parts.identity
     const close = () => this.close()
-    this.api = {
-      id: parts.identity.id,
+
+    return {
+      id,
       userId: undefined,
-      connectionId: parts.identity.connectionId,
+      connectionId,
       join: (name: string, options?: JoinOptions<Fields>) => this.#join(name, options),
-      // `open` is typed for rooms. Without a handle in between, `send()` also has the message's id
-      // at once.
+      // The cast is needed because `open` is typed for rooms. The client's channels have no handle
+      // in between, so the promise from their `send()` also carries the message's id.
       channel: (name: string, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
-      signOut: (options) =>
-        parts.lifecycle?.signOut(this, options) ??
-        close().catch((error) => {
-          if (!options?.discardUnsent) {
-            throw error
-          }
-        }),
-      status: () => statusOf(this),
+      signOut: (options) => this.#signOut(options),
+      status: () => buildStatus(this),
       on: (event, listener) => this.listeners.add(event, listener),
       close,
       [Symbol.asyncDispose]: close,
     } as Waypost
-
-    clients.set(this.api, this)
   }
 
   get isClosed(): boolean {
@@ -187,12 +188,12 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
   readonly #statusChanged = oncePerMicrotask(() => {
     if (this.listeners.has('status')) {
-      this.listeners.emit('status', statusOf(this))
+      this.listeners.emit('status', buildStatus(this))
     }
   })
 
   hasFeature(feature: FeatureName): boolean {
-    return this.#chosen.includes(feature)
+    return this.#featureNames.includes(feature)
   }
 
   /** `what` names the call or the option that needs the feature. */
@@ -235,45 +236,44 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
     }
 
-    const known = this.views.get(name)
-    if (known === undefined) {
+    const existingView = this.views.get(name)
+    if (existingView === undefined) {
       // A feature may be in the room as a guest, who has neither credentials nor the password.
       void this.rooms.get(name)?.leave()
     }
 
-    const { suite, identity, earlyJoins } = this.parts
+    // The first script may have begun this join already, but never with a password.
+    const { suite, identity, earlyJoins, joinTimeoutMs } = this.parts
     const earlyJoin = earlyJoins?.take(name)
-
     if (password !== undefined) {
       earlyJoin?.abandon()
     }
 
-    const begun = earlyJoin?.isOver ? undefined : earlyJoin
-    const credentials = begun?.credentials ?? newCredentials(suite, identity.key.preimage)
+    const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
+    const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
     const room = this.rooms.get(name) ?? this.makeRoom(name, { credentials, password, earlyJoin })
     if (room.password !== password) {
       throw wrongPasswordError(name)
     }
 
-    known?.updatePresence(presence)
-    const view = known ?? new RoomView(room, this, presence)
+    existingView?.updatePresence(presence)
+    const view = existingView ?? new RoomView(room, this, presence)
     this.views.set(name, view)
 
     const handle = view.open()
     clients.set(handle, this)
     room.view = view
-    room.start(begun?.hello)
-    await room
-      .wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
-      .catch((error) => {
-        void handle.close()
-        throw error
-      })
+    room.start(ongoingJoin?.hello)
+
+    await room.wait(signal, timeoutMs ?? joinTimeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
+      void handle.close()
+      throw error
+    })
 
     return handle
   }
 
-  makeRoom(name: string, options?: StayOptions): ActiveRoom {
+  makeRoom(name: string, options?: ActiveRoomOptions): ActiveRoom {
     for (const earlier of this.#leaving.keys()) {
       if (earlier.name === name) {
         earlier.markReplaced()
@@ -283,6 +283,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const room = new ActiveRoom(name, this, options)
     this.rooms.set(name, room)
 
+    // A connection attempt for a room that we have just left may still reach the edge.
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS) {
       room.connection.dispatch({ kind: 'preceded' })
     }
@@ -293,15 +294,15 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void {
     this.#leaving.set(room, leaving)
     void leaving.then(() => this.#leaving.delete(room))
-    this.#forget(room)
+    this.#forgetRoom(room)
   }
 
   roomEnded(room: ActiveRoom): void {
     this.allRooms.delete(room)
-    this.#forget(room)
+    this.#forgetRoom(room)
   }
 
-  #forget(room: ActiveRoom): void {
+  #forgetRoom(room: ActiveRoom): void {
     if (this.rooms.get(room.name) !== room) {
       // The room is not shared, or has been joined again in the meantime.
       return
@@ -327,13 +328,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     }
 
     if (message.room !== '') {
-      const view = this.views.get(message.room)
-      if (view !== undefined) {
-        return view.receive(message)
-      }
-
-      this.dropped('wrong-room')
-      return handling.refuse('not-in-room')
+      return this.#receiveForRoom(message)
     }
 
     // So far only features use this link, but its endpoint may be about to join one of the
@@ -347,11 +342,22 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const sender = { id: from.id, userId: from.access?.userId }
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: sender })
+
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !hasContent(message)) {
       deliver(handling)
     } else {
       router.receive({ ...message, from: sender, data: bytes }, deliver)
+    }
+  }
+
+  #receiveForRoom(message: ReceivedMessage): void {
+    const view = this.views.get(message.room)
+    if (view === undefined) {
+      this.dropped('wrong-room')
+      message.handling.refuse('not-in-room')
+    } else {
+      view.receive(message)
     }
   }
 
@@ -373,8 +379,12 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       return
     }
 
-    const isDenied = isForClientChannel(message) && lacks(from, DENIED.mail)
-    return isDenied ? void reject(this, message, 'not-allowed') : message
+    if (isForClientChannel(message) && lacks(from, DENIED.mail)) {
+      reject(this, message, 'not-allowed')
+      return
+    }
+
+    return message
   }
 
   receiveService(
@@ -408,7 +418,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     }
 
     // While we leave a room, its members may still need the key of our last messages.
-    const view = [...this.allRooms].findLast((each) => each.view && each.name === room)?.view
+    const view = [...this.allRooms].findLast((active) => active.view && active.name === room)?.view
     if (view === undefined) {
       return this.dropped('wrong-room')
     }
@@ -449,11 +459,13 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       return link?.via ?? 'relay'
     }
 
-    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    return (
-      link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
-      this.#unreachable(to, this.hasFeature('mail') ? undefined : OFFLINE_HINT)
-    )
+    if (link === undefined) {
+      this.#throwUnreachable(to, this.hasFeature('mail') ? undefined : OFFLINE_HINT)
+    }
+
+    const lane = options.isUnordered ? 'replies' : 'control'
+    const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
+    return link.send(lane, bytes, { ...options, timeoutMs })
   }
 
   /** Number of the application's reliable messages that have not been delivered yet. */
@@ -476,7 +488,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   }
 
   endpointOf(to: To): Endpoint {
-    return this.linkTo(to, 'request') ?? this.#unreachable(to)
+    return this.linkTo(to, 'request') ?? this.#throwUnreachable(to)
   }
 
   /**
@@ -485,33 +497,37 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
    * when `to` is invalid or the client is closed.
    */
   linkTo(to: To, what?: string): PeerLink | undefined {
-    const { links } = this
-    const isOfUser = (link: PeerLink) => link.isVisible && belongsTo(link, to)
-    const { id = [...links.all.values()].findLast(isOfUser)?.id, connectionId = '' } = addressOf(to)
+    const { id = this.#findPeerOfUser(to), connectionId = '' } = addressOf(to)
     if (id === undefined) {
       return undefined
     }
 
-    const toEndpoint = links.all.get(connectionId)
-    const toPeer = () => (what === undefined ? links.of(id) : links.find(id, what))
-    const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : toPeer()
+    let link = this.links.all.get(connectionId)
+    const isNamedEndpoint = link?.isKnown && link.id === id
+    if (!isNamedEndpoint) {
+      link = what === undefined ? this.links.of(id) : this.links.find(id, what)
+    }
 
     return link?.isVisible ? link : undefined
   }
 
-  #unreachable(to: To, hint?: string): never {
+  /** Returns the peer id of the user's most recent link. */
+  #findPeerOfUser(user: To): string | undefined {
+    const links = [...this.links.all.values()]
+    return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
+  }
+
+  #throwUnreachable(to: To, hint?: string): never {
     const { id, userId } = addressOf(to)
-    throw new WaypostError(
-      'peer-unreachable',
-      `the peer ${id ?? userId} is in no room with this client`,
-      hint === undefined ? {} : { hint },
-    )
+    const problem = `the peer ${id ?? userId} is in no room with this client`
+    throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
   }
 
   // ---- streams ----------------------------------------------------------------------------------
 
   async openStream(endpoint: Endpoint): Promise<PeerStream> {
-    return (await this.#openStreams()).openForChannel(endpoint)
+    const streams = await this.#openStreams()
+    return streams.openForChannel(endpoint)
   }
 
   /**
@@ -578,6 +594,20 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
   // ---- closing ----------------------------------------------------------------------------------
 
+  #signOut(options: SignOutOptions | undefined): Promise<void> {
+    const { lifecycle } = this.parts
+    if (lifecycle !== undefined) {
+      return lifecycle.signOut(this, options)
+    }
+
+    // An ephemeral identity has nothing stored, so closing the client is enough.
+    return this.close().catch((error) => {
+      if (!options?.discardUnsent) {
+        throw error
+      }
+    })
+  }
+
   /**
    * Closes the client. It waits up to a second for our last messages to be delivered before it
    * leaves each room.
@@ -613,15 +643,16 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()
     await Promise.allSettled([saved])
+
     this.parts.edges.close()
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
 
     // If an enrolled identity conflicts, another user has signed in, who must not inherit its data
     // by replacing it.
-    await this.parts.release(
-      error?.code === 'identity-conflict' && this.api.userId ? undefined : error,
-    )
+    const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
+    await this.parts.release(isOtherUser ? undefined : error)
+
     this.listeners.emit('close', error)
     await saved
   }
@@ -631,8 +662,8 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
  * Builds the result of `waypost.status()`: a few fields for applications, and the details for a bug
  * report.
  */
-function statusOf(client: WaypostClient): Status {
-  const report = reportOf(client)
+function buildStatus(client: WaypostClient): Status {
+  const report = buildReport(client)
   return {
     online: client.parts.edges.isOnline,
     error: client.parts.tokens?.loginError,
@@ -640,21 +671,26 @@ function statusOf(client: WaypostClient): Status {
     transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
     nat: client.links.direct?.nat,
     unsent: client.unsent,
-    links: report.links.map(({ peer, connectionId, via, roundTripMs, direct }) => {
-      const ms = via && roundTripMs[via]
-      return {
-        peer,
-        connectionId,
-        ...(via === undefined ? {} : { via }),
-        ...(ms === undefined ? {} : { roundTripMs: ms }),
-        ...('reason' in direct ? { notDirect: direct.reason } : {}),
-      }
-    }),
+    links: report.links.map(summarizeLink),
     report,
   }
 }
 
-function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClient): ClientReport {
+/** Fields without a value are left out. */
+function summarizeLink(link: LinkStatus): Status['links'][number] {
+  const { peer, connectionId, via, direct } = link
+  const roundTripMs = via && link.roundTripMs[via]
+
+  return {
+    peer,
+    connectionId,
+    ...(via !== undefined && { via }),
+    ...(roundTripMs !== undefined && { roundTripMs }),
+    ...('reason' in direct && { notDirect: direct.reason }),
+  }
+}
+
+function buildReport({ parts, links, rooms, streams, features, drops }: WaypostClient): ClientReport {
   const { identity, edges, network, suite } = parts
   return {
     version: VERSION,

@@ -14,51 +14,51 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   // biome-ignore lint/suspicious/noConsole: the application has asked for this output
   const print = typeof debug === 'function' ? debug : console.log
   const log = (text: string) => print(`[waypost ${client.api.connectionId.slice(0, 6)}] ${text}`)
-  let known = new Map<string, string>()
+
+  let printed = new Map<string, string>()
   const update = () => {
-    const facts = new Map(factsOf(client))
+    const facts = new Map(listFacts(client))
     for (const [subject, fact] of facts) {
-      if (known.get(subject) !== fact) {
+      if (printed.get(subject) !== fact) {
         log(`${subject}: ${fact}`)
       }
     }
 
-    for (const subject of known.keys()) {
+    for (const subject of printed.keys()) {
       if (!facts.has(subject)) {
         log(`${subject}: ended`)
       }
     }
 
-    known = facts
+    printed = facts
   }
 
+  // In Node, the log must not keep the process alive.
   const timer = setInterval(update, POLL_MS)
   ;(timer as { unref?: () => void }).unref?.()
+
   client.api.on('status', update)
   client.api.on('close', (error) => {
     clearInterval(timer)
-    log(`client: closed${because(error)}`)
+    log(`client: closed${formatProblem(error)}`)
   })
   update()
 }
 
-function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: string, fact: string]> {
+function* listFacts({ api, rooms, parts }: WaypostClient): Iterable<[subject: string, fact: string]> {
   const status = api.status()
   const { online, transport } = status
   const report = status.report as ClientReport
-  const { current } = parts.edges
-  const problem = parts.tokens?.problem() ?? current.problem ?? current.lastFailure
   yield ['client', `${report.id}, version ${report.version}, network '${report.network}'`]
-  yield [
-    `edge ${report.edge}`,
-    `${online ? `online over ${transport}` : 'no socket open'}${because(problem)}`,
-  ]
+
+  const { current } = parts.edges
+  const edgeProblem = parts.tokens?.problem() ?? current.problem ?? current.lastFailure
+  const edgeState = online ? `online over ${transport}` : 'no socket open'
+  yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 
   for (const { name, state, peers } of report.rooms) {
-    yield [
-      `room '${name}'`,
-      `${state}, peers: ${peers}${because(rooms.get(name)?.connection.problem)}`,
-    ]
+    const problem = rooms.get(name)?.connection.problem
+    yield [`room '${name}'`, `${state}, peers: ${peers}${formatProblem(problem)}`]
   }
 
   for (const { peer, connectionId, via = 'unreachable', direct } of report.links) {
@@ -79,7 +79,7 @@ function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: stri
   }
 }
 
-function because(problem: unknown): string {
+function formatProblem(problem: unknown): string {
   const { message, hint = '' } = (problem ?? {}) as Partial<WaypostError>
   return message === undefined ? '' : ` - ${message}. ${hint}`
 }

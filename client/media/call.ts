@@ -26,14 +26,7 @@ import {
   withLowHostPriority,
 } from '../core/internals.ts'
 import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
-
-/**
- * The total video bitrate for all receivers of a stream. Most internet connections can upload at
- * twice this rate.
- */
-const VIDEO_BITS_PER_SECOND = 3_000_000
-/** Video is unusable below this rate. */
-const VIDEO_BITS_MIN = 150_000
+import { addTracks, replaceOrRemoveTracks, scaleVideo } from './tracks.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -59,14 +52,15 @@ interface Signal {
   readonly description?: RTCSessionDescriptionInit
   readonly candidate?: RTCIceCandidateInit
   readonly needsIceRestart?: boolean
-  /**
-   * Accompanies a description, and lists the sender's streams. The metadata is CBOR in base64url.
-   */
-  readonly streams?: readonly {
-    readonly id: string
-    readonly room: string
-    readonly metadata: string
-  }[]
+  /** Accompanies a description, and lists the sender's streams. */
+  readonly streams?: readonly StreamDetails<string>[]
+}
+
+/** In a signal, the metadata is CBOR in base64url. */
+interface StreamDetails<Metadata> {
+  readonly id: string
+  readonly room: string
+  readonly metadata: Metadata
 }
 
 interface RemoteStream {
@@ -84,14 +78,10 @@ export class Call {
   readonly #host: FeatureHost
   readonly #isPolite: boolean
   readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
-  readonly #remote = new Map<string, RemoteStream>()
+  readonly #remoteStreams = new Map<string, RemoteStream>()
   /** What the endpoint has said about its streams. */
-  #theirStreams: readonly {
-    readonly id: string
-    readonly room: string
-    readonly metadata: unknown
-  }[] = []
-  #ourStreams: NonNullable<Signal['streams']> = []
+  #theirStreams: readonly StreamDetails<unknown>[] = []
+  #ourStreams: readonly StreamDetails<string>[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #allRooms = new Set<string>()
   #pc: RTCPeerConnection | undefined
@@ -117,16 +107,22 @@ export class Call {
   async #open(): Promise<void> {
     const configuration = await getConnectivity(this.#host).rtcConfiguration()
     if (!this.#isOver) {
-      this.#create(configuration)
+      this.#createConnection(configuration)
     }
   }
 
-  #create(configuration: RTCConfiguration): RTCPeerConnection {
+  #createConnection(configuration: RTCConfiguration): RTCPeerConnection {
     const pc = new RTCPeerConnection(configuration)
     this.#pc = pc
+
     pc.onnegotiationneeded = () => void this.#offer(pc)
-    pc.onicecandidate = ({ candidate }) =>
-      candidate && this.#signal({ candidate: candidate.toJSON() })
+
+    pc.onicecandidate = ({ candidate }) => {
+      if (candidate) {
+        this.#sendSignal({ candidate: candidate.toJSON() })
+      }
+    }
+
     pc.onconnectionstatechange = () => {
       // A late answer gets another ten seconds, and then the reason that applies to it.
       if (this.#blockage.current?.reason === 'no-answer') {
@@ -142,7 +138,7 @@ export class Call {
 
     pc.ontrack = ({ streams }) => {
       for (const stream of streams) {
-        this.#received(stream)
+        this.#addRemoteStream(stream)
       }
     }
 
@@ -153,8 +149,8 @@ export class Call {
    * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled
    * back (2026-12-25). We therefore replace the connection instead of rolling back.
    */
-  #replace(old: RTCPeerConnection): RTCPeerConnection {
-    const pc = this.#create(old.getConfiguration())
+  #replaceConnection(old: RTCPeerConnection): RTCPeerConnection {
+    const pc = this.#createConnection(old.getConfiguration())
     old.close()
     this.#isOffering = false
 
@@ -222,15 +218,15 @@ export class Call {
   }
 
   get isActive(): boolean {
-    return this.#senders.size + this.#remote.size > 0
+    return this.#senders.size + this.#remoteStreams.size > 0
   }
 
   /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
   get hasLeft(): boolean {
-    return (
-      this.#allRooms.size > 0 &&
-      ![...this.#allRooms].some((name) => this.#isMember(getRooms(this.#host).get(name)))
-    )
+    const rooms = getRooms(this.#host)
+    const isInAnyRoom = [...this.#allRooms].some((name) => this.#isMember(rooms.get(name)))
+
+    return this.#allRooms.size > 0 && !isInAnyRoom
   }
 
   /**
@@ -250,9 +246,10 @@ export class Call {
 
     this.#watchBlockage()
 
-    this.#do(async (pc) => {
+    this.#enqueue(async (pc) => {
       for (const [stream, senders] of this.#senders) {
-        await replaceOrRemoveTracks(pc, streams.has(stream) ? stream.getTracks() : [], senders)
+        const tracks = streams.has(stream) ? stream.getTracks() : []
+        await replaceOrRemoveTracks(pc, tracks, senders)
 
         if (!streams.has(stream)) {
           this.#senders.delete(stream)
@@ -278,7 +275,7 @@ export class Call {
     this.#isOffering = true
     try {
       await pc.setLocalDescription()
-      this.#describe(pc)
+      this.#sendDescription(pc)
     } catch (error) {
       if (pc.signalingState !== 'closed') {
         this.#host.report.failure('making an offer')(error)
@@ -288,18 +285,19 @@ export class Call {
     }
   }
 
-  #describe({ localDescription }: RTCPeerConnection): void {
+  #sendDescription({ localDescription }: RTCPeerConnection): void {
     this.#watchBlockage()
 
     if (localDescription !== null) {
-      this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
+      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#ourStreams })
     }
   }
 
-  #signal(content: Omit<Signal, 'from' | 'to'>): void {
+  #sendSignal(content: Omit<Signal, 'from' | 'to'>): void {
     const signal: Signal = { ...content, from: this.#number, to: this.#theirNumber }
     const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
-    // `linkReturned` repeats a pending offer.
+
+    // A lost signal needs no handling here, because `linkReturned` repeats a pending offer.
     this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
   }
 
@@ -311,85 +309,89 @@ export class Call {
       return 'handled'
     }
 
-    if (signal.from > (this.#theirNumber ?? signal.from)) {
+    if (this.#theirNumber !== undefined && signal.from > this.#theirNumber) {
       return 'superseded'
     }
 
     if (signal.to === undefined || signal.to === this.#number) {
       this.#theirNumber ??= signal.from
-      this.#apply(signal)
+      this.#enqueue(
+        (pc) => this.#apply(pc, signal),
+        () => this.#host.report.dropped('malformed'),
+      )
     } else {
-      this.#signal({}) // The endpoint is still talking to a call that we have ended.
+      this.#sendSignal({}) // The endpoint is still talking to a call that we have ended.
     }
 
     return 'handled'
   }
 
-  #apply({ description, candidate, needsIceRestart, streams = [] }: Signal): void {
-    this.#do(
-      async (pc) => {
-        if (needsIceRestart && !this.#isPolite) {
-          return this.#restartIce(pc)
-        }
+  async #apply(pc: RTCPeerConnection, signal: Signal): Promise<void> {
+    const { description, candidate, needsIceRestart, streams = [] } = signal
 
-        if (candidate !== undefined) {
-          // The candidate may belong to an offer that we ignored.
-          return pc.addIceCandidate(candidate).catch(() => {})
-        }
+    if (needsIceRestart && !this.#isPolite) {
+      return this.#restartIce(pc)
+    }
 
-        if (description === undefined) {
-          return
-        }
+    if (candidate !== undefined) {
+      // The candidate may belong to an offer that we ignored.
+      return pc.addIceCandidate(candidate).catch(() => {})
+    }
 
-        const isOffer = description.type === 'offer'
-        const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
-        if (isCrossing && !this.#isPolite) {
-          return
-        }
+    if (description === undefined) {
+      return
+    }
 
-        this.#theirStreams = streams.map(({ id, room, metadata }) => ({
-          id,
-          room,
-          metadata: decodeCbor(fromBase64url(metadata) ?? new Uint8Array())[0],
-        }))
+    const isOffer = description.type === 'offer'
+    const isCollision = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
+    if (isCollision && !this.#isPolite) {
+      return
+    }
 
-        for (const { room } of streams) {
-          this.#allRooms.add(room)
-        }
+    this.#setTheirStreams(streams)
 
-        this.#watchBlockage()
+    if (!isOffer) {
+      return pc.setRemoteDescription(description)
+    }
 
-        if (!isOffer) {
-          return pc.setRemoteDescription(description)
-        }
+    const mustReplace = isCollision && pc.remoteDescription === null
+    const answering = mustReplace ? this.#replaceConnection(pc) : pc
+    const sdp = withCurrentRole(description.sdp ?? '', answering)
+    await answering.setRemoteDescription({ type: 'offer', sdp })
+    await answering.setLocalDescription()
+    this.#sendDescription(answering)
 
-        const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
-        const sdp = withCurrentRole(description.sdp ?? '', answering)
-        await answering.setRemoteDescription({ type: 'offer', sdp })
-        await answering.setLocalDescription()
-        this.#describe(answering)
-
-        if (answering !== pc) {
-          await this.#scaleVideos()
-        }
-      },
-      () => this.#host.report.dropped('malformed'),
-    )
+    if (mustReplace) {
+      await this.#scaleVideos()
+    }
   }
 
-  #received(stream: MediaStream): void {
-    if (this.#remote.has(stream.id)) {
+  #setTheirStreams(streams: readonly StreamDetails<string>[]): void {
+    this.#theirStreams = streams.map(({ id, room, metadata: encoded }) => {
+      const [metadata] = decodeCbor(fromBase64url(encoded) ?? new Uint8Array())
+      return { id, room, metadata }
+    })
+
+    for (const { room } of streams) {
+      this.#allRooms.add(room)
+    }
+
+    this.#watchBlockage()
+  }
+
+  #addRemoteStream(stream: MediaStream): void {
+    if (this.#remoteStreams.has(stream.id)) {
       return
     }
 
     const remote = { stream, ended: Promise.withResolvers<void>(), isAnnounced: false }
-    this.#remote.set(stream.id, remote)
+    this.#remoteStreams.set(stream.id, remote)
     stream.addEventListener('removetrack', () => {
       if (stream.getTracks().length > 0) {
         return
       }
 
-      this.#remote.delete(stream.id)
+      this.#remoteStreams.delete(stream.id)
       remote.ended.resolve()
     })
 
@@ -398,7 +400,7 @@ export class Call {
 
   /** Emits the `media` event for new streams, as soon as their sender is a member of the room. */
   announce(): void {
-    for (const remote of this.#remote.values()) {
+    for (const remote of this.#remoteStreams.values()) {
       const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
       const room = getRooms(this.#host).get(details?.room ?? '')
       if (remote.isAnnounced || room === undefined || !this.#isMember(room)) {
@@ -420,15 +422,13 @@ export class Call {
   }
 
   #isMember(room: ApplicationRoom | undefined): boolean {
-    return (
-      room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) ===
-      true
-    )
+    const members = room?.members ?? []
+    return members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId)
   }
 
   /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
-    this.#do(async (pc) => {
+    this.#enqueue(async (pc) => {
       if (pc.connectionState !== 'connected') {
         await this.#restartIce(pc)
       }
@@ -442,7 +442,7 @@ export class Call {
   async #restartIce(pc: RTCPeerConnection): Promise<void> {
     pc.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
     if (this.#isPolite) {
-      this.#signal({ needsIceRestart: true })
+      this.#sendSignal({ needsIceRestart: true })
     } else {
       pc.restartIce()
     }
@@ -455,7 +455,7 @@ export class Call {
   linkReturned(): void {
     const pc = this.#pc
     if (pc?.signalingState === 'have-local-offer') {
-      this.#describe(pc)
+      this.#sendDescription(pc)
     } else if (pc?.connectionState === 'disconnected' || pc?.connectionState === 'failed') {
       this.reconnect()
     }
@@ -466,15 +466,15 @@ export class Call {
     this.#blockage.clear()
     this.#pc?.close()
 
-    for (const { ended } of this.#remote.values()) {
+    for (const { ended } of this.#remoteStreams.values()) {
       ended.resolve()
     }
 
-    this.#remote.clear()
+    this.#remoteStreams.clear()
   }
 
   /** Runs the step after all earlier ones have finished. */
-  #do(
+  #enqueue(
     step: (pc: RTCPeerConnection) => Promise<unknown>,
     failed: (error: unknown) => void = this.#host.report.failure('updating a call'),
   ): void {
@@ -497,76 +497,3 @@ function decodeSignal(bytes: Uint8Array): Signal | undefined {
   }
 }
 
-const isSent = (track: MediaStreamTrack, senders: Iterable<RTCRtpSender>) =>
-  [...senders].some((sender) => sender.track === track)
-
-/** Starts sending the tracks that none of the stream's senders has yet. */
-function addTracks(pc: RTCPeerConnection, stream: MediaStream, senders: Set<RTCRtpSender>): void {
-  for (const track of stream.getTracks()) {
-    if (isSent(track, senders)) {
-      continue
-    }
-
-    // `addTrack` throws if we already send the track as part of another stream.
-    if (isSent(track, pc.getSenders())) {
-      senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
-    } else {
-      senders.add(pc.addTrack(track, stream))
-    }
-  }
-}
-
-/**
- * Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender,
- * which needs no negotiation.
- */
-async function replaceOrRemoveTracks(
-  pc: RTCPeerConnection,
-  tracks: readonly MediaStreamTrack[],
-  senders: Set<RTCRtpSender>,
-): Promise<void> {
-  for (const sender of senders) {
-    if (tracks.some((track) => track === sender.track)) {
-      continue
-    }
-
-    const next = tracks.find(
-      (track) => track.kind === sender.track?.kind && !isSent(track, senders),
-    )
-
-    // If the browser refuses, the track gets a new sender.
-    if (next !== undefined) {
-      await sender.replaceTrack(next).catch(() => {})
-    }
-
-    if (sender.track === next) {
-      continue
-    }
-
-    pc.removeTrack(sender)
-    senders.delete(sender)
-  }
-}
-
-/**
- * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to
- * each receiver. The browser adapts both settings further to each connection.
- */
-async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
-  if (sender.track?.kind !== 'video') {
-    return
-  }
-
-  const parameters = sender.getParameters()
-  const [encoding] = parameters.encodings
-  if (encoding === undefined) {
-    return // Firefox has no encodings before the first offer.
-  }
-
-  encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
-  encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
-
-  // This fails during a negotiation. The parameters are set again when the streams or receivers
-  // next change.
-  await sender.setParameters(parameters).catch(() => {})
-}

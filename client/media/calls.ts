@@ -15,6 +15,8 @@ import { Call, type SharedStream } from './call.ts'
  */
 const EARLY_MS_MAX = 30_000
 const EARLY_BYTES_MAX = 256_000
+/** A smaller signal counts as this size, which bounds the number of signals too. */
+const EARLY_COST_MIN = 1_000
 /**
  * How often we look for changed tracks. A `MediaStream` fires no event when a script adds or
  * removes one.
@@ -24,17 +26,26 @@ const TRACK_CHECK_MS = 100
 const RESTART_RATE = { perSecond: 0.1, burst: 5 }
 const RESTARTING_PEERS_MAX = 256
 
+/** A signal from an endpoint that may not call us yet. */
+interface EarlySignal {
+  readonly from: Endpoint
+  readonly bytes: Uint8Array
+  readonly atMs: number
+}
+
+/** An endpoint, and the streams that are meant for it. */
+interface Receiver {
+  readonly endpoint: Endpoint
+  readonly streams: Map<MediaStream, SharedStream>
+}
+
 export class Calls {
   readonly #host: FeatureHost
   readonly #shared = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
-  /** The signals of endpoints that may not call us yet, oldest first. */
-  readonly #early: {
-    readonly from: Endpoint
-    readonly bytes: Uint8Array
-    readonly atMs: number
-  }[] = []
+  /** Oldest first. */
+  readonly #earlySignals: EarlySignal[] = []
   readonly #restartsPaidUntilMs = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
   readonly #stopWatching: () => void
 
@@ -63,7 +74,8 @@ export class Calls {
       const before = tracks
       tracks = shared.stream.getTracks()
 
-      if (tracks.length !== before.length || tracks.some((track) => !before.includes(track))) {
+      const hasNewTrack = tracks.some((track) => !before.includes(track))
+      if (hasNewTrack || tracks.length !== before.length) {
         this.membersChanged()
       }
     }, TRACK_CHECK_MS)
@@ -83,33 +95,37 @@ export class Calls {
 
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.#mayCall(from)) {
-      return this.#deliver(from, bytes)
+      this.#deliver(from, bytes)
+    } else {
+      this.#holdEarlySignal(from, bytes)
+    }
+  }
+
+  #holdEarlySignal(from: Endpoint, bytes: Uint8Array): void {
+    while (this.#earlySignals[0] !== undefined && !isRecent(this.#earlySignals[0])) {
+      this.#earlySignals.shift()
     }
 
-    while (this.#early[0] !== undefined && !isRecent(this.#early[0])) {
-      this.#early.shift()
-    }
+    const heldBytes = this.#earlySignals
+      .filter((signal) => signal.from.id === from.id)
+      .reduce((sum, signal) => sum + Math.max(EARLY_COST_MIN, signal.bytes.length), 0)
 
-    // Small signals count as 1 kB, which bounds their number too.
-    const own = this.#early.filter((signal) => signal.from.id === from.id)
-    const size = own.reduce(
-      (sum, signal) => sum + Math.max(1_000, signal.bytes.length),
-      bytes.length,
-    )
-    if (size > EARLY_BYTES_MAX) {
+    if (heldBytes + bytes.length > EARLY_BYTES_MAX) {
       this.#host.report.dropped('not-allowed')
     } else {
-      this.#early.push({ from, bytes, atMs: performance.now() })
+      this.#earlySignals.push({ from, bytes, atMs: performance.now() })
     }
   }
 
   #deliver(from: Endpoint, bytes: Uint8Array): void {
-    const call = this.#call(from)
+    const call = this.#getCall(from)
     if (call.receive(bytes) !== 'superseded') {
       return
     }
 
-    const allowance = take(this.#restartsPaidUntilMs.get(from.id) ?? FULL, RESTART_RATE, 1, nowMs())
+    // The peer has begun a new call, so we replace ours, within a rate limit.
+    const paidUntilMs = this.#restartsPaidUntilMs.get(from.id) ?? FULL
+    const allowance = take(paidUntilMs, RESTART_RATE, 1, nowMs())
     if (!allowance.ok) {
       return this.#host.report.dropped('rate-limited')
     }
@@ -127,14 +143,14 @@ export class Calls {
    * connection id before the member arrives, and leave signals for its call.
    */
   #mayCall({ id, connectionId }: Endpoint): boolean {
-    return this.#memberships(connectionId).some(
-      (member) =>
-        member.id === id && (this.#calls.has(connectionId) || !lacks(member, DENIED.send)),
+    const hasCall = this.#calls.has(connectionId)
+    return this.#findMemberships(connectionId).some(
+      (member) => member.id === id && (hasCall || !lacks(member, DENIED.send)),
     )
   }
 
   /** Returns the endpoint as each of the application's rooms that it is in describes it. */
-  #memberships(connectionId: string): Endpoint[] {
+  #findMemberships(connectionId: string): Endpoint[] {
     return getRooms(this.#host).all.flatMap(({ members }) =>
       members.filter((member) => member.connectionId === connectionId),
     )
@@ -145,45 +161,53 @@ export class Calls {
    * left.
    */
   membersChanged(): void {
-    const streams = new Map<
-      string,
-      { readonly endpoint: Endpoint; readonly shares: Map<MediaStream, SharedStream> }
-    >()
-
-    for (const shared of this.#shared) {
-      const { room, stream, to } = shared
-      for (const endpoint of room.members) {
-        if (to !== undefined && !to.some((recipient) => isTo(endpoint, recipient))) {
-          continue
-        }
-
-        const known = streams.get(endpoint.connectionId) ?? { endpoint, shares: new Map() }
-        streams.set(endpoint.connectionId, known)
-        known.shares.set(stream, shared)
-      }
-    }
-
-    for (const { endpoint, shares } of streams.values()) {
-      this.#call(endpoint).send(shares, streams.size)
+    const receivers = this.#findReceivers()
+    for (const { endpoint, streams } of receivers.values()) {
+      this.#getCall(endpoint).send(streams, receivers.size)
     }
 
     for (const [connectionId, call] of this.#calls) {
-      if (!streams.has(connectionId)) {
-        call.send(new Map(), streams.size)
+      if (!receivers.has(connectionId)) {
+        call.send(new Map(), receivers.size)
       }
 
-      if (call.hasLeft || this.#memberships(connectionId).length === 0) {
+      if (call.hasLeft || this.#findMemberships(connectionId).length === 0) {
         this.#end(connectionId, call)
       } else {
         call.announce()
       }
     }
 
-    for (const signal of this.#early.splice(0).filter(isRecent)) {
+    this.#deliverEarlySignals()
+  }
+
+  /** Returns the endpoints that should receive any of our streams, by connection id. */
+  #findReceivers(): Map<string, Receiver> {
+    const receivers = new Map<string, Receiver>()
+
+    for (const shared of this.#shared) {
+      const { room, stream, to } = shared
+      for (const endpoint of room.members) {
+        const isRecipient = to?.some((recipient) => matchesRecipient(endpoint, recipient)) ?? true
+        if (!isRecipient) {
+          continue
+        }
+
+        const receiver = receivers.get(endpoint.connectionId) ?? { endpoint, streams: new Map() }
+        receiver.streams.set(stream, shared)
+        receivers.set(endpoint.connectionId, receiver)
+      }
+    }
+
+    return receivers
+  }
+
+  #deliverEarlySignals(): void {
+    for (const signal of this.#earlySignals.splice(0).filter(isRecent)) {
       if (this.#mayCall(signal.from)) {
         this.#deliver(signal.from, signal.bytes)
       } else {
-        this.#early.push(signal)
+        this.#earlySignals.push(signal)
       }
     }
   }
@@ -195,7 +219,7 @@ export class Calls {
     }
   }
 
-  #call(endpoint: Endpoint): Call {
+  #getCall(endpoint: Endpoint): Call {
     const call = this.#calls.get(endpoint.connectionId) ?? new Call(endpoint, this.#host)
     this.#calls.set(endpoint.connectionId, call)
     return call
@@ -207,9 +231,11 @@ export class Calls {
   }
 }
 
-const isRecent = ({ atMs }: { readonly atMs: number }) => performance.now() - atMs < EARLY_MS_MAX
+function isRecent({ atMs }: EarlySignal): boolean {
+  return performance.now() - atMs < EARLY_MS_MAX
+}
 
-function isTo(endpoint: Endpoint, to: To): boolean {
+function matchesRecipient(endpoint: Endpoint, to: To): boolean {
   const { connectionId = endpoint.connectionId } = addressOf(to)
   return connectionId === endpoint.connectionId && belongsTo(endpoint, to)
 }

@@ -4,7 +4,7 @@
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import { loadCode, type Waypost } from '../core/index.ts'
 import type { HandleStatus, Pending } from './types.ts'
-import { type Kind, useHandle } from './use-handle.ts'
+import { type HandleKind, useHandle } from './use-handle.ts'
 
 /**
  * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
@@ -15,9 +15,11 @@ type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 /** The details of an agreement that `useAgreement` returns beside it. */
 type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
-const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
-  open: async (scope, _, options) =>
-    (await loadCode(() => import('../agreement/index.ts'))).openAgreement(scope, options),
+const AGREEMENTS: HandleKind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
+  async open(scope, _, options) {
+    const code = await loadCode(() => import('../agreement/index.ts'))
+    return code.openAgreement(scope, options)
+  },
   watch: (agreement, changed) => [
     agreement.on('state', changed),
     agreement.on('decision', changed),

@@ -26,12 +26,13 @@ import type {
   Waypost,
 } from '../index.ts'
 import type { HandleStatus, HookError, Pending } from './types.ts'
-import { type Kind, useHandle } from './use-handle.ts'
+import { type HandleKind, useHandle } from './use-handle.ts'
 import { useLatest, useResolved, useSelected } from './values.ts'
 
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
-export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
+export { type HandleKind, useHandle } from './use-handle.ts'
+export { type FollowList, useList } from './use-list.ts'
 export { useLastClient, useReconnection } from './use-login.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
 export { useSelected } from './values.ts'
@@ -41,10 +42,12 @@ export { useSelected } from './values.ts'
  * event. We read them at this interval.
  */
 const MEASURE_MS = 1_000
-const NOBODY: never[] = []
-const NOTHING = {}
 
-const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room<Fields>, unknown> = {
+// These are constants, so that a hook returns the same object in each render.
+const NO_PEERS: never[] = []
+const NO_PRESENCE = {}
+
+const ROOMS: HandleKind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room<Fields>, unknown> = {
   open: (waypost, name, options) => waypost.join<Fields>(name, options),
   async openEarly(connecting, name, options) {
     // The promise from `connect()` can join while most of the client is still downloading.
@@ -94,7 +97,8 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
     return [client.on('status', changed), () => clearInterval(timer)]
   }
 
-  return [useSelected(client, watch, (client) => read(client.status())), { error }]
+  const status = useSelected(client, watch, (client) => read(client.status()))
+  return [status, { error }]
 }
 
 function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, changed: () => void) {
@@ -111,28 +115,29 @@ function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, changed: () => void)
 export function usePresence<Presence extends object>(
   scope: PresenceScope<Presence> | undefined,
 ): [Partial<Presence>, (changes: Partial<Presence>) => void] {
-  const early = useRef<Partial<Presence>>(undefined)
+  const earlyChanges = useRef<Partial<Presence>>(undefined)
   const update = useCallback(
     (changes: Partial<Presence>) => {
       if (scope !== undefined && scope.state !== 'closed') {
         scope.updatePresence(changes)
       } else {
-        early.current = { ...early.current, ...changes }
+        earlyChanges.current = { ...earlyChanges.current, ...changes }
       }
     },
     [scope],
   )
 
   useEffect(() => {
-    const changes = early.current
-    early.current = undefined
+    const changes = earlyChanges.current
+    earlyChanges.current = undefined
 
     if (changes !== undefined) {
       update(changes)
     }
   }, [update])
 
-  return [useSelected(scope, watchOwnPresence, ({ presence }) => presence) ?? NOTHING, update]
+  const presence = useSelected(scope, watchOwnPresence, ({ presence }) => presence)
+  return [presence ?? NO_PRESENCE, update]
 }
 
 /**
@@ -177,11 +182,10 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
 ): Selected[] {
   const watch = (scope: PresenceScope<Presence>, changed: () => void) =>
     PEER_EVENTS.map((event) => scope.on(event, changed))
-  return (
-    useSelected(scope, watch, ({ peers }) =>
-      peers.map((peer) => (select ? select(peer) : (peer as Selected))),
-    ) ?? NOBODY
-  )
+  const read = ({ peers }: PresenceScope<Presence>) =>
+    peers.map((peer) => (select ? select(peer) : (peer as Selected)))
+
+  return useSelected(scope, watch, read) ?? NO_PEERS
 }
 
 /**
@@ -224,11 +228,12 @@ export function useChannel(
   options?: object,
 ) {
   const [owner, error] = useResolved(pending)
+  if (name === undefined || name === null) {
+    return [undefined, { error }]
+  }
+
   try {
-    return [
-      name === undefined || name === null ? undefined : owner?.channel(name, options),
-      { error },
-    ]
+    return [owner?.channel(name, options), { error }]
   } catch (error) {
     return [undefined, { error }]
   }
@@ -251,10 +256,11 @@ export function useListener<Events, Name extends keyof Events>(
 ): void {
   const [emitter] = useResolved(source)
   const latest = useLatest(listener as (...args: unknown[]) => unknown)
-  useEffect(
-    () => emitter?.on(event, ((...args: unknown[]) => latest.current(...args)) as Events[Name]),
-    [emitter, event, latest],
-  )
+
+  useEffect(() => {
+    const callLatest = (...args: unknown[]) => latest.current(...args)
+    return emitter?.on(event, callLatest as Events[Name])
+  }, [emitter, event, latest])
 }
 
 /**

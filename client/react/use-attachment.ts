@@ -50,7 +50,7 @@ export function useAttachment(
 
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
-  const key = attachment ? `${attempt} ${maxBytes} ${identityOf(attachment)}` : undefined
+  const key = attachment ? `${attempt} ${maxBytes} ${toDependencyKey(attachment)}` : undefined
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the attachment, which may be a new object in each render
   useEffect(() => {
@@ -90,12 +90,14 @@ export function useAttachment(
   }, [waypost, key])
 
   const isCurrent = download?.waypost === waypost && download?.key === key
-  const { url, progress = 0, error = clientError } = (isCurrent && download) || {}
+  const current = isCurrent ? download : undefined
+  const { url, progress = 0, error = clientError } = current ?? {}
+
+  const hasTimedOut = error?.code === 'timeout'
+  const isUnfinished = key !== undefined && !url && (!error || hasTimedOut)
+  const isWaitingForEdge = isUnfinished && isOffline === true
 
   // A download that has timed out during an outage starts again, because an outage is no failure.
-  const isWaitingForEdge =
-    key !== undefined && !url && isOffline === true && (!error || error.code === 'timeout')
-  const hasTimedOut = error?.code === 'timeout'
   useEffect(() => {
     if (isWaitingForEdge && hasTimedOut) {
       retry()
@@ -106,7 +108,7 @@ export function useAttachment(
 }
 
 /** A hostile reference can hold values that cannot be printed, and must not break the render. */
-function identityOf({ id, key, hash, size, type, document, room }: Attachment): string {
+function toDependencyKey({ id, key, hash, size, type, document, room }: Attachment): string {
   const isPrintable = (field: unknown) => typeof field === 'string' || typeof field === 'number'
   return JSON.stringify([id, key, hash, size, type, document, room].filter(isPrintable))
 }

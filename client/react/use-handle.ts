@@ -15,9 +15,10 @@ import {
 import type { CallOptions, Handle } from '../core/index.ts'
 import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 import { useResolved, useSelected, type Watch } from './values.ts'
+import { keepTrying } from './keep-trying.ts'
 
 /** How to open and watch one kind of handle. */
-export interface Kind<Parent, Name, Options, Opened, Details> {
+export interface HandleKind<Parent, Name, Options, Opened, Details> {
   open(parent: Parent, name: Name, options: Options): Promise<Opened>
   /** Replaces `open` if the parent is a promise. Without it, the hook waits for that promise. */
   openEarly?(parent: Promise<Parent>, name: Name, options: Options): Promise<Opened>
@@ -37,17 +38,25 @@ interface OpeningStatus<Opened> extends HandleStatus {
   readonly opening?: Promise<Opened>
 }
 
+/** How far the opening of one request has got. */
+interface OpenResult<Opened> {
+  /** A result is shown only while its request is the current one. */
+  readonly request: object
+  readonly opening?: Promise<Opened>
+  readonly opened?: Opened
+  readonly error?: HookError
+  /** True if the error is permanent. */
+  readonly isFinal?: boolean
+}
+
 /** The options that decide what is opened. Changing one of them opens a new handle. */
-const IDENTIFYING = ['password', 'id', 'version', 'auth', 'identity', 'network', 'relayOnly']
+const IDENTIFYING_OPTIONS = ['password', 'id', 'version', 'auth', 'identity', 'network', 'relayOnly']
 /**
  * The options that are called long after opening. They always call the function from the latest
  * render.
  */
-const CALLBACKS = ['auth', 'secret', 'token', 'traceparent', 'approve']
-/** The error codes that are worth retrying. So is any error that has a `retryAfterMs`. */
-const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
-
-type Untyped = Record<string, ((...args: unknown[]) => unknown) | undefined>
+const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
+type UntypedOptions = Record<string, ((...args: unknown[]) => unknown) | undefined>
 
 export function useHandle<
   Parent,
@@ -56,18 +65,18 @@ export function useHandle<
   Opened extends Pick<Handle, 'close'>,
   Details,
 >(
-  kind: Kind<Parent, Name, Options, Opened, Details>,
+  kind: HandleKind<Parent, Name, Options, Opened, Details>,
   parent: Pending<Parent>,
   name: Name | null | undefined,
   options?: Options,
 ): [Opened | undefined, OpeningStatus<Opened> & Partial<Details>] {
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
-  const key = JSON.stringify([
-    attempt,
-    name,
-    IDENTIFYING.map((option) => (options as object as Untyped)?.[option]),
-  ])
+
+  const identifying = IDENTIFYING_OPTIONS.map(
+    (option) => (options as object as UntypedOptions)?.[option],
+  )
+  const key = JSON.stringify([attempt, name, identifying])
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
@@ -77,13 +86,8 @@ export function useHandle<
   useEffect(() => {
     request.options = options
   })
-  const [result, setResult] = useState<{
-    of: object
-    opening?: Promise<Opened>
-    opened?: Opened
-    error?: HookError
-    isFinal?: boolean
-  }>()
+
+  const [result, setResult] = useState<OpenResult<Opened>>()
 
   useEffect(() => {
     const { parent, name } = request
@@ -93,9 +97,14 @@ export function useHandle<
 
     const unmounted = new AbortController()
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    const show = (fields: object) =>
-      unmounted.signal.aborted ||
-      setResult((last) => ({ ...(last?.of === request && last), of: request, ...fields }))
+    const show = (fields: object) => {
+      if (!unmounted.signal.aborted) {
+        setResult((last) => {
+          const previous = last?.request === request ? last : undefined
+          return { ...previous, request, ...fields }
+        })
+      }
+    }
 
     const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
     const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, show)
@@ -113,10 +122,15 @@ export function useHandle<
     }
   }, [kind, request])
 
-  const { opening, opened, error, isFinal } = result?.of === request ? result : {}
+  const { opening, opened, error, isFinal } = result?.request === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
+
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
-  useEffect(() => void (mustReopen && retry()), [mustReopen, retry])
+  useEffect(() => {
+    if (mustReopen) {
+      retry()
+    }
+  }, [mustReopen, retry])
 
   const status = useMemo(
     () =>
@@ -130,7 +144,8 @@ export function useHandle<
     [isFinal, error, opening, details, retry],
   )
 
-  return [status.state === 'closed' && !kind.isReadableWhenClosed ? undefined : opened, status]
+  const isUnusable = status.state === 'closed' && !kind.isReadableWhenClosed
+  return [isUnusable ? undefined : opened, status]
 }
 
 interface OpenRequest<Parent, Name, Options> {
@@ -142,13 +157,13 @@ interface OpenRequest<Parent, Name, Options> {
 
 /** Calls `show` with the fields of the hook's result that change in the meantime. */
 async function openWithRetries<Parent, Name, Options, Opened>(
-  kind: Kind<Parent, Name, Options, Opened, unknown>,
+  kind: HandleKind<Parent, Name, Options, Opened, unknown>,
   { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
   show: (fields: object) => void,
 ): Promise<Opened> {
   // This always waits, even if there is nothing to wait for. StrictMode unmounts a new component at
   // once, and that first mount should open nothing.
-  const openWith = await openerOf(kind, parent)
+  const openWith = await prepareOpen(kind, parent)
 
   const open = () => {
     const opening = openWith(name, latestOptions())
@@ -167,8 +182,9 @@ async function openWithRetries<Parent, Name, Options, Opened>(
   return keepTrying(() => openAfterClosing(open), signal, onFailure)
 }
 
-async function openerOf<Parent, Name, Options, Opened>(
-  { open, openEarly }: Kind<Parent, Name, Options, Opened, unknown>,
+/** Returns the function that opens the handle. Waits for the parent, unless `openEarly` exists. */
+async function prepareOpen<Parent, Name, Options, Opened>(
+  { open, openEarly }: HandleKind<Parent, Name, Options, Opened, unknown>,
   parent: Parent | Promise<Parent>,
 ): Promise<(name: Name, options: Options) => Promise<Opened>> {
   if (openEarly !== undefined && parent instanceof Promise) {
@@ -180,11 +196,11 @@ async function openerOf<Parent, Name, Options, Opened>(
 }
 
 function withLatestCallbacks(request: { readonly options: object | undefined }): object {
-  const options = { ...request.options } as Untyped
-  for (const name of CALLBACKS) {
+  const options = { ...request.options } as UntypedOptions
+  for (const name of CALLBACK_OPTIONS) {
     const first = options[name]
     if (typeof first === 'function') {
-      options[name] = (...args) => ((request.options as Untyped)?.[name] ?? first)(...args)
+      options[name] = (...args) => ((request.options as UntypedOptions)?.[name] ?? first)(...args)
     }
   }
 
@@ -228,77 +244,3 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
   }
 }
 
-/**
- * Repeats `attempt` with backoff until it succeeds, fails permanently or is aborted. `onFailure`
- * gets each temporary failure.
- */
-async function keepTrying<Value>(
-  attempt: () => Promise<Value>,
-  signal: AbortSignal,
-  onFailure: (error: HookError) => unknown,
-): Promise<Value> {
-  for (let failures = 0; ; failures++) {
-    signal.throwIfAborted()
-    try {
-      return await attempt()
-    } catch (thrown) {
-      const error = thrown as WaypostError
-      if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) {
-        throw error
-      }
-
-      await onFailure(error)
-      const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
-      await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)
-    }
-  }
-}
-
-/** Calls `show` with each version of a list, until the signal is aborted. */
-export type Follow<Parent, Item> = (
-  parent: Parent,
-  show: (list: readonly Item[]) => void,
-  signal: AbortSignal,
-) => Promise<unknown>
-
-export function useList<Parent, Item>(
-  pending: Pending<Parent>,
-  follow: Follow<Parent, Item>,
-  isOnline?: boolean,
-): [readonly Item[] | undefined, ListStatus] {
-  const [parent, parentError] = useResolved(pending)
-  const [attempt, setAttempt] = useState(0)
-  const refresh = useCallback(() => setAttempt((count) => count + 1), [])
-  const [result, setResult] = useState<{
-    of: Parent
-    list?: readonly Item[]
-    error?: HookError | undefined
-  }>()
-
-  // biome-ignore lint/correctness/useExhaustiveDependencies: a new `attempt` loads the list again
-  useEffect(() => {
-    if (parent === undefined) {
-      return
-    }
-
-    const unmounted = new AbortController()
-    const { signal } = unmounted
-    const show = (fields: object) =>
-      signal.aborted ||
-      setResult((last) => ({ ...(last?.of === parent && last), of: parent, ...fields }))
-    const fail = (error: HookError) => show({ error })
-    keepTrying(
-      () => follow(parent, (list) => show({ list, error: undefined }), signal),
-      signal,
-      fail,
-    ).catch(fail)
-
-    return () => unmounted.abort()
-  }, [parent, follow, attempt])
-
-  const { list, error = parentError } = result !== undefined && result.of === parent ? result : {}
-
-  // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
-  useEffect(() => void (isOnline && error && refresh()), [isOnline])
-  return [list, { error, refresh }]
-}

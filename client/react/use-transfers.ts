@@ -45,10 +45,12 @@ interface FileChannel {
   ): () => void
 }
 
-type Options = Omit<FileOptions, 'signal' | 'onProgress'> & {
+type SendFileOptions = Omit<FileOptions, 'signal' | 'onProgress'> & {
   readonly to?: To | readonly To[] | undefined
 }
-type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
+
+/** Performs a transfer, and resolves to the fields that its row gets when it is done. */
+type RunTransfer = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
 
 /**
  * Lists a channel's file transfers in both directions, and returns a function that sends a file.
@@ -63,7 +65,7 @@ type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }
  */
 export function useTransfers(
   channel: FileChannel | undefined,
-): [readonly FileTransfer[], (file: File, options?: Options) => void] {
+): [readonly FileTransfer[], (file: File, options?: SendFileOptions) => void] {
   const [transfers, setTransfers] = useState<readonly FileTransfer[]>([])
   const [list] = useState(() => new TransferList(setTransfers))
   useEffect(
@@ -77,19 +79,18 @@ export function useTransfers(
 
 class TransferList {
   readonly #rows = new Map<string, FileTransfer>()
-  readonly #show: (transfers: FileTransfer[]) => void
-  #sent = 0
+  readonly #render: (transfers: FileTransfer[]) => void
+  #sentCount = 0
 
   constructor(show: (transfers: FileTransfer[]) => void) {
-    this.#show = show
+    this.#render = show
   }
 
   receive(offer: IncomingFile, from: Contact): void {
     const { id, name, size, metadata } = offer
-    const run: Run = async (options) => ({ file: await offer.accept(options) })
-    const row = this.#add({ key: `${from.id} ${id}`, name, size, metadata, from }, run, () =>
-      offer.decline(),
-    )
+    const run: RunTransfer = async (options) => ({ file: await offer.accept(options) })
+    const facts = { key: `${from.id} ${id}`, name, size, metadata, from }
+    const row = this.#add(facts, run, () => offer.decline())
 
     // The user accepted this file before the page was reloaded, so we continue without asking
     // again.
@@ -98,8 +99,8 @@ class TransferList {
     }
   }
 
-  send(channel: FileChannel | undefined, file: File, options: Options): void {
-    const run: Run = async (more) => {
+  send(channel: FileChannel | undefined, file: File, options: SendFileOptions): void {
+    const run: RunTransfer = async (more) => {
       if (channel === undefined) {
         throw new TypeError('sendFile: the channel is not open yet')
       }
@@ -107,11 +108,10 @@ class TransferList {
       return { results: await channel.sendFile(file, { ...options, ...more } as never) }
     }
 
+    const key = String(this.#sentCount++)
     const { name, size } = file
-    this.#add(
-      { key: `${this.#sent++}`, name, size, metadata: options.metadata, to: options.to },
-      run,
-    ).start()
+    const row = this.#add({ key, name, size, metadata: options.metadata, to: options.to }, run)
+    row.start()
   }
 
   clear(): void {
@@ -126,17 +126,25 @@ class TransferList {
    */
   #add(
     facts: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
-    run: Run,
+    run: RunTransfer,
     decline?: () => void,
   ) {
     const removed = new AbortController()
     let isRunning = false
+
     const put = (next: FileTransfer) => {
       row = next
-      this.#show([...this.#rows.set(row.key, row).values()])
+      this.#rows.set(row.key, row)
+      this.#render([...this.#rows.values()])
     }
-    const update = (changes: Partial<FileTransfer>) =>
-      this.#rows.get(row.key) === row && put({ ...row, ...changes })
+
+    const update = (changes: Partial<FileTransfer>) => {
+      const isListed = this.#rows.get(row.key) === row
+      if (isListed) {
+        put({ ...row, ...changes })
+      }
+    }
+
     const onProgress = (fraction: number) => {
       const progress = Math.floor(fraction * 100) / 100
       if (progress !== row.progress || row.state === 'offered') {
@@ -167,7 +175,7 @@ class TransferList {
 
       removed.abort()
       this.#rows.delete(row.key)
-      this.#show([...this.#rows.values()])
+      this.#render([...this.#rows.values()])
     }
 
     let row: FileTransfer = { ...facts, state: 'offered', progress: 0, start, remove }

@@ -8,6 +8,12 @@ import type { HookError, Pending } from './types.ts'
 /** Calls `changed` whenever the source may have changed. Returns the functions that unsubscribe. */
 export type Watch<Source> = (source: Source, changed: () => void) => readonly (() => void)[]
 
+interface Settled<Value> {
+  readonly promise: Promise<Value>
+  readonly value?: Value
+  readonly error?: HookError
+}
+
 /**
  * Returns the value of a promise, or its error. A promise is only awaited in an effect, which never
  * runs on a server.
@@ -15,16 +21,23 @@ export type Watch<Source> = (source: Source, changed: () => void) => readonly ((
 export function useResolved<Value>(
   pending: Pending<Value>,
 ): [Value | undefined, HookError | undefined] {
-  const [result, setResult] = useState<{ of: unknown; value?: Value; error?: HookError }>()
+  const [result, setResult] = useState<Settled<Value>>()
+
   useEffect(() => {
     if (!isPromise(pending)) {
       return
     }
 
     let isCurrent = true
+    const settle = (outcome: Omit<Settled<Value>, 'promise'>) => {
+      if (isCurrent) {
+        setResult({ promise: pending, ...outcome })
+      }
+    }
+
     pending.then(
-      (value) => isCurrent && setResult({ of: pending, value }),
-      (error) => isCurrent && setResult({ of: pending, error }),
+      (value) => settle({ value }),
+      (error) => settle({ error }),
     )
 
     return () => {
@@ -36,7 +49,7 @@ export function useResolved<Value>(
     return [pending, undefined]
   }
 
-  return result?.of === pending ? [result.value, result.error] : [undefined, undefined]
+  return result?.promise === pending ? [result.value, result.error] : [undefined, undefined]
 }
 
 const isPromise = <Value>(value: Pending<Value>): value is Promise<Value> =>
@@ -74,13 +87,13 @@ export function useSelected<Source, Value>(
 
   // Select once per render and once per change. React would loop forever if a selector's result
   // never compared equal to itself.
-  let selectedAt = -1
+  let selectedVersion = -1
   const snapshot = () => {
-    if (source === undefined || selectedAt === store.version) {
+    if (source === undefined || selectedVersion === store.version) {
       return store.value
     }
 
-    selectedAt = store.version
+    selectedVersion = store.version
 
     const value = select(source)
     if (!isEqual(value, store.value)) {
@@ -103,7 +116,7 @@ function isEqual(one: unknown, other: unknown): boolean {
     return one.getTime() === other.getTime()
   }
 
-  if (!isData(one) || !isData(other) || Array.isArray(one) !== Array.isArray(other)) {
+  if (!isArrayOrPlainObject(one) || !isArrayOrPlainObject(other) || Array.isArray(one) !== Array.isArray(other)) {
     return false
   }
 
@@ -114,7 +127,7 @@ function isEqual(one: unknown, other: unknown): boolean {
   )
 }
 
-const isData = (value: unknown): value is Record<string, unknown> =>
+const isArrayOrPlainObject = (value: unknown): value is Record<string, unknown> =>
   Array.isArray(value) ||
   (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype)
 

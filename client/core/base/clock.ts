@@ -39,7 +39,9 @@ export function wallClockMs(): number {
  */
 const CLOCK_JUMP_MS = 5_000
 
+/** The sum of the wall clock's forward jumps. */
 let sleptMs = 0
+/** How far the wall clock was ahead of the monotonic clock after its latest jump. */
 let dateAheadMs = 0
 
 /**
@@ -63,7 +65,7 @@ interface PendingAlarm extends Alarm {
 }
 
 const pending = new Set<PendingAlarm>()
-let isWatching = false
+let isWatchingVisibility = false
 
 /**
  * Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, the alarm is at most about a
@@ -75,16 +77,17 @@ export function setAlarm(atMs: number, ring: () => void): Alarm {
     pending.delete(alarm)
   }
   const alarm = { atMs, cancel, ring }
-  const timer = setTimeout(() => fire(alarm), Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS))
+  const delayMs = Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS)
+  const timer = setTimeout(() => fire(alarm), delayMs)
   pending.add(alarm)
 
   if (typeof document !== 'undefined') {
-    if (!isWatching) {
-      document.addEventListener('visibilitychange', tickIfHidden)
+    if (!isWatchingVisibility) {
+      isWatchingVisibility = true
+      document.addEventListener('visibilitychange', startTickerIfHidden)
     }
 
-    isWatching = true
-    tickIfHidden()
+    startTickerIfHidden()
   }
 
   return alarm
@@ -103,7 +106,7 @@ let ticker: Worker | undefined
  * the page has disconnected. The timers of a Worker are not throttled, so a Worker drives the
  * alarms until the page is visible again or no alarm is left.
  */
-function tickIfHidden(): void {
+function startTickerIfHidden(): void {
   if (!document.hidden || ticker !== undefined) {
     return
   }
@@ -112,15 +115,8 @@ function tickIfHidden(): void {
     const url = URL.createObjectURL(new Blob([HIDDEN_TICKER], { type: 'text/javascript' }))
     ticker = new Worker(url)
     URL.revokeObjectURL(url)
-    ticker.onmessage = () => {
-      if (ringDue() && document.hidden) {
-        return
-      }
 
-      ticker?.terminate()
-      ticker = undefined
-    }
-
+    ticker.onmessage = onTick
     ticker.onerror = (event) => event.preventDefault()
   } catch {
     // The page's content security policy forbids Workers, so we have to rely on the throttled
@@ -128,17 +124,22 @@ function tickIfHidden(): void {
   }
 }
 
-/** Fires the alarms that are due. Returns false if no alarms remain. */
-function ringDue(): boolean {
+function onTick(): void {
   checkClock()
+  fireDueAlarms()
 
+  if (pending.size === 0 || !document.hidden) {
+    ticker?.terminate()
+    ticker = undefined
+  }
+}
+
+function fireDueAlarms(): void {
   for (const alarm of [...pending]) {
     if (alarm.atMs <= nowMs() && pending.has(alarm)) {
       fire(alarm)
     }
   }
-
-  return pending.size > 0
 }
 
 /**
@@ -157,11 +158,11 @@ let checkedAtMs = 0
 let checkedAtWallMs = 0
 
 /**
- * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed.
+ * Calls `onJump` soon after the device slept, the process was suspended, or the date was changed.
  * On platforms where monotonic time stops during sleep, sleep looks exactly like setting the date
  * forward, so the two cases are not distinguished. Returns a function that stops watching.
  */
-export function watchClock(jumped: () => void): () => void {
+export function watchClock(onJump: () => void): () => void {
   if (clockWatchers.size === 0) {
     checkedAtMs = nowMs()
     checkedAtWallMs = wallClockMs()
@@ -170,9 +171,9 @@ export function watchClock(jumped: () => void): () => void {
     ;(clockCheck as { unref?(): void }).unref?.()
   }
 
-  clockWatchers.add(jumped)
+  clockWatchers.add(onJump)
   return () => {
-    clockWatchers.delete(jumped)
+    clockWatchers.delete(onJump)
     if (clockWatchers.size === 0) {
       clearInterval(clockCheck)
     }
@@ -195,15 +196,18 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
 
-  if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) {
+  const wasSuspended = elapsedMs >= SUSPENDED_MS
+  const hasDateJumped = Math.abs(wallElapsedMs - elapsedMs) >= CLOCK_JUMP_MS
+  if (!wasSuspended && !hasDateJumped) {
     return
   }
 
-  leaseClockMs() // Record this jump now, because a later jump in the other direction would hide it.
+  // Record this jump now, because a later jump in the other direction would hide it.
+  leaseClockMs()
 
-  for (const jumped of [...clockWatchers]) {
-    if (clockWatchers.has(jumped)) {
-      jumped()
+  for (const onJump of [...clockWatchers]) {
+    if (clockWatchers.has(onJump)) {
+      onJump()
     }
   }
 }

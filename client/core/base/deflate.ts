@@ -30,21 +30,19 @@ export async function compress(plain: Uint8Array): Promise<Uint8Array | undefine
     return undefined
   }
 
-  const padding = new Uint8Array(
-    Math.max(0, Math.ceil(plain.length / INFLATION_MAX) - deflated.length),
-  )
+  const lengthMin = Math.ceil(plain.length / INFLATION_MAX)
+  const padding = new Uint8Array(Math.max(0, lengthMin - deflated.length))
+
   return new Writer().u32(deflated.length).bytes(deflated).bytes(padding).done()
 }
 
 /** Rejects if the body is damaged, or if it expands beyond `bytesMax` or the maximum ratio. */
 export async function decompress(body: Uint8Array, bytesMax: number): Promise<Uint8Array> {
   const reader = new Reader(body)
+  const deflated = reader.bytes(reader.u32())
+
   const limit = Math.min(bytesMax, body.length * INFLATION_MAX)
-  const plain = await transform(
-    reader.bytes(reader.u32()),
-    new DecompressionStream('deflate-raw'),
-    limit,
-  )
+  const plain = await transform(deflated, new DecompressionStream('deflate-raw'), limit)
 
   if (plain === undefined) {
     throw new RangeError('the message body exceeds its size limit when decompressed')
@@ -64,8 +62,8 @@ function transform(
 ): Promise<Uint8Array | undefined> {
   const source = new ReadableStream({
     start(controller) {
-      for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
-        controller.enqueue(bytes.subarray(at, at + CHUNK_BYTES))
+      for (let offset = 0; offset < bytes.length; offset += CHUNK_BYTES) {
+        controller.enqueue(bytes.subarray(offset, offset + CHUNK_BYTES))
       }
 
       controller.close()

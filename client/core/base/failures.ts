@@ -19,8 +19,8 @@ export class Failures {
   /** Returns an error handler that counts failures under the name of this activity. */
   reporter(activity: string): (error: unknown) => undefined {
     return (error) => {
-      const count = (this.counts?.[activity]?.count ?? 0) + 1
       if (!this.isClosed) {
+        const count = (this.counts?.[activity]?.count ?? 0) + 1
         this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
       }
     }

@@ -1,11 +1,11 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A `Shared` stands for the thing itself, of which a client has one per name. Each `join` or
-// `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added (listeners and
-// pending calls), and closing it removes only those. Closing the last handle releases the thing.
-// Rooms use these classes directly, and features use them through `openHandle`
-// (host/open-handle.ts).
+// A client has one instance of each such resource per name, and a `Shared` holds its state. Each
+// `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
+// (listeners and pending calls), and closing it removes only those. Closing the last handle
+// releases the resource. Rooms use these classes directly, and features use them through
+// `openHandle` (host/open-handle.ts).
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -21,16 +21,17 @@ const FINISH_MS = 1_000
 
 export type HandleOf<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
 
-type Call = (...args: unknown[]) => Promise<unknown>
+type AsyncMethod = (...args: unknown[]) => Promise<unknown>
 
+/** The state of one resource, which all of its handles share. */
 export class Shared<Events extends HandleEvents> {
   state: HandleState = 'connecting'
   error: WaypostError | undefined
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
-  /** Set by `end`. It resolves once the thing has been released. */
+  /** Set by `end`. It resolves once the resource has been released. */
   released: Promise<unknown> | undefined
-  /** Names the thing in error messages, as in "the room 'lobby'". */
+  /** Names the resource in error messages, as in "the room 'lobby'". */
   readonly title: string
   readonly events: readonly (keyof Events & string)[]
   readonly #release: (error?: WaypostError) => unknown
@@ -60,13 +61,14 @@ export class Shared<Events extends HandleEvents> {
     }
   }
 
+  /** Emits the event on every handle that is still open, and returns the listeners' results. */
   readonly emit = ((event, ...args) =>
     [...this.handles].flatMap((handle) =>
       handle.signal.aborted ? [] : handle.listeners.emit(event, ...args),
     )) as Listeners<Events>['emit']
 
   /**
-   * Releases the thing and closes all handles. `error` is undefined if the application asked for
+   * Releases the resource and closes all handles. `error` is undefined if the application asked for
    * this.
    */
   end(error?: WaypostError): Promise<unknown> {
@@ -74,7 +76,7 @@ export class Shared<Events extends HandleEvents> {
       const { promise, resolve } = Promise.withResolvers()
       this.released = promise
 
-      // Release first, because a `state` listener may open the thing again.
+      // Release first, because a `state` listener may open the resource again.
       resolve(this.#release(error))
       this.setState('closed', error)
     }
@@ -87,6 +89,7 @@ export class Shared<Events extends HandleEvents> {
   }
 }
 
+/** One caller's use of a shared resource. */
 export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   readonly listeners: Listeners<Events>
   readonly #closing = new AbortController()
@@ -133,35 +136,37 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * method receives a signal.
    */
   guard<Api extends object>(api: Api, calls: { readonly [Name in keyof Api]?: number }): Api {
-    const methods = api as Record<string, Call>
-    for (const [name, index] of Object.entries(calls) as [string, number][]) {
-      const method = methods[name] as Call
-      methods[name] = async (...args) => {
-        this.signal.throwIfAborted()
-        const options = args[index] as CallOptions | undefined
-
-        // The method itself rejects unknown options.
-        checkOptions(name, options, Object.keys(options ?? {}))
-        const call = new AbortController()
-        const signal = options?.signal
-          ? AbortSignal.any([options.signal, call.signal])
-          : call.signal
-        args[index] = { ...options, signal }
-
-        const result = method(...args)
-        this.#pending.set(call, result)
-
-        try {
-          return await result
-        } catch (error) {
-          throw call.signal.reason ?? error
-        } finally {
-          this.#pending.delete(call)
-        }
-      }
+    const methods = api as Record<string, AsyncMethod>
+    for (const [name, optionsIndex] of Object.entries(calls) as [string, number][]) {
+      methods[name] = this.#guardMethod(name, methods[name] as AsyncMethod, optionsIndex)
     }
 
     return api
+  }
+
+  #guardMethod(name: string, method: AsyncMethod, optionsIndex: number): AsyncMethod {
+    return async (...args) => {
+      this.signal.throwIfAborted()
+
+      // All names pass this check, because the method itself rejects unknown options.
+      const options = args[optionsIndex] as CallOptions | undefined
+      checkOptions(name, options, Object.keys(options ?? {}))
+
+      const call = new AbortController()
+      const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
+      args[optionsIndex] = { ...options, signal }
+
+      const result = method(...args)
+      this.#pending.set(call, result)
+
+      try {
+        return await result
+      } catch (error) {
+        throw call.signal.reason ?? error
+      } finally {
+        this.#pending.delete(call)
+      }
+    }
   }
 
   /** Runs `cleanup` when the handle closes. Returns a function that runs it earlier instead. */
@@ -172,36 +177,48 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       this.#cleanups.add(cleanup)
     }
 
-    return () => void (this.#cleanups.delete(cleanup) && cleanup())
+    return () => {
+      if (this.#cleanups.delete(cleanup)) {
+        cleanup()
+      }
+    }
   }
 
   setState(state: HandleState, error?: WaypostError): void {
-    if (this.signal.aborted || (state === this.#api.state && error === this.#api.error)) {
+    const isUnchanged = state === this.#api.state && error === this.#api.error
+    if (this.signal.aborted || isUnchanged) {
       return
     }
 
     Object.assign(this.#api, { state, error })
-
     if (state === 'closed') {
-      this.#closing.abort(this.#shared.closedError(error))
-
-      for (const cleanup of this.#cleanups) {
-        cleanup()
-      }
-
-      this.#finished = withDeadline(Promise.allSettled(this.#pending.values()), FINISH_MS, () => {
-        for (const call of this.#pending.keys()) {
-          call.abort(this.signal.reason)
-        }
-      })
+      this.#shutDown(error)
     }
 
-    ;(this.listeners as Listeners<HandleEvents>).emit('state', state, error)
+    const listeners = this.listeners as Listeners<HandleEvents>
+    listeners.emit('state', state, error)
+  }
+
+  /** Refuses further calls, runs the cleanups, and gives pending calls a moment to finish. */
+  #shutDown(error: WaypostError | undefined): void {
+    this.#closing.abort(this.#shared.closedError(error))
+
+    for (const cleanup of this.#cleanups) {
+      cleanup()
+    }
+
+    const pendingCalls = Promise.allSettled(this.#pending.values())
+    this.#finished = withDeadline(pendingCalls, FINISH_MS, () => {
+      for (const call of this.#pending.keys()) {
+        call.abort(this.signal.reason)
+      }
+    })
   }
 
   async close(error?: WaypostError): Promise<void> {
     const shared = this.#shared
-    if (shared.handles.delete(this) && shared.handles.size === 0) {
+    const wasOpen = shared.handles.delete(this)
+    if (wasOpen && shared.handles.size === 0) {
       void shared.end(error)
     }
 

@@ -24,11 +24,8 @@ export class Listeners<Events extends object> {
   add<Name extends keyof Events>(event: Name, listener: Events[Name]): () => void {
     const listeners = this.#listeners.get(event)
     if (listeners === undefined) {
-      refuseUnknown(
-        `${this.#owner}.on: unknown event`,
-        String(event),
-        [...this.#listeners.keys()].map(String),
-      )
+      const knownEvents = [...this.#listeners.keys()].map(String)
+      refuseUnknown(`${this.#owner}.on: unknown event`, String(event), knownEvents)
     }
 
     if (typeof listener !== 'function') {
@@ -36,7 +33,9 @@ export class Listeners<Events extends object> {
     }
 
     listeners.add(listener as Listener)
-    return () => void listeners.delete(listener as Listener)
+    return () => {
+      listeners.delete(listener as Listener)
+    }
   }
 
   has(event: keyof Events): boolean {
@@ -54,7 +53,10 @@ export class Listeners<Events extends object> {
     event: Name,
     ...args: ArgumentsOf<Events[Name]>
   ): unknown[] {
-    return [...(this.#listeners.get(event) ?? [])].map((listener) => {
+    // The set is copied, because a listener may add or remove others.
+    const listeners = [...(this.#listeners.get(event) ?? [])]
+
+    return listeners.map((listener) => {
       try {
         const result = listener(...args)
         return isThenable(result) ? Promise.resolve(result).catch(onError) : result
@@ -81,7 +83,8 @@ export const cancellations = new WeakSet<object>()
  * console.
  */
 export function report(error: unknown, onlyLogs = false): typeof FAILED {
-  if (cancellations.has(error as Error) || cancellations.has((error as Error)?.cause as Error)) {
+  const cause = (error as Error | undefined)?.cause
+  if (cancellations.has(error as Error) || cancellations.has(cause as Error)) {
     return FAILED
   }
 

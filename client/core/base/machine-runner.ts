@@ -4,17 +4,20 @@
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import { type Alarm, REAL_TIME, type Time } from './clock.ts'
 
+/** The input that a machine receives when the time that it has requested has come. */
+type Wake = { readonly kind: 'wake' }
+
 export class MachineRunner<Input, Effect> {
-  readonly #machine: Machine<Input | { readonly kind: 'wake' }, Effect>
+  readonly #machine: Machine<Input | Wake, Effect>
   readonly #perform: (effect: Effect) => void
   readonly #time: Time
-  readonly #inputs: (Input | { readonly kind: 'wake' })[] = []
+  readonly #inputs: (Input | Wake)[] = []
   #isRunning = false
   #isStopped = false
   #alarm: Alarm | undefined
 
   constructor(
-    machine: Machine<Input | { readonly kind: 'wake' }, Effect>,
+    machine: Machine<Input | Wake, Effect>,
     perform: (effect: Effect) => void,
     time: Time = REAL_TIME,
   ) {
@@ -27,7 +30,7 @@ export class MachineRunner<Input, Effect> {
    * Feeds an input to the machine and performs its effects synchronously. An input that an effect
    * dispatches is queued and handled afterwards.
    */
-  dispatch(input: Input | { readonly kind: 'wake' }): void {
+  dispatch(input: Input | Wake): void {
     if (this.#isStopped) {
       return
     }
@@ -65,7 +68,8 @@ export class MachineRunner<Input, Effect> {
    */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
-    if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) {
+    const isEarlyEnough = atMs !== undefined && this.#alarm !== undefined && this.#alarm.atMs <= atMs
+    if (isEarlyEnough) {
       return
     }
 
@@ -74,33 +78,34 @@ export class MachineRunner<Input, Effect> {
   }
 
   #wake(): void {
-    const rung = this.#alarm
+    const hadAlarm = this.#alarm !== undefined
     this.#alarm = undefined
 
+    // The machine may have postponed its wake-up since the alarm was set.
     const atMs = this.#machine.wakeAtMs
-    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs()) {
-      return this.#setAlarm()
+    if (hadAlarm && atMs !== undefined && atMs > this.#time.nowMs()) {
+      this.#setAlarm()
+    } else {
+      this.dispatch({ kind: 'wake' })
     }
-
-    this.dispatch({ kind: 'wake' })
   }
 }
 
 /**
- * Returns a function that schedules `end` in a microtask. Several calls before that microtask
- * result in one call of `end`.
+ * Returns a function that schedules `callback` in a microtask. Several calls before that microtask
+ * result in one call of `callback`.
  */
-export function oncePerMicrotask(end: () => void): () => void {
-  let isComing = false
+export function oncePerMicrotask(callback: () => void): () => void {
+  let isScheduled = false
   return () => {
-    if (isComing) {
+    if (isScheduled) {
       return
     }
 
-    isComing = true
+    isScheduled = true
     queueMicrotask(() => {
-      isComing = false
-      end()
+      isScheduled = false
+      callback()
     })
   }
 }

@@ -32,7 +32,7 @@ export function checkOptions(
 
   // If an application looks up a peer and gets undefined, its message must not go to everyone
   // instead.
-  if ('to' in options && (to ?? undefined) === undefined) {
+  if ('to' in options && (to === undefined || to === null)) {
     throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
   }
 
@@ -48,7 +48,7 @@ export function checkOptions(
  * prefix with `word`, if any does.
  */
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
-  const common = (other: string) => {
+  const sharedLength = (other: string) => {
     let length = 0
     while (length < word.length && other[length] === word[length]) {
       length++
@@ -57,8 +57,9 @@ export function refuseUnknown(problem: string, word: string, known: readonly str
     return length
   }
 
-  const [nearest = ''] = [...known].sort((a, b) => common(b) - common(a))
-  const guess = common(nearest) ? ` Did you mean '${nearest}'?` : ''
+  const [nearest = ''] = [...known].sort((a, b) => sharedLength(b) - sharedLength(a))
+  const guess = sharedLength(nearest) > 0 ? ` Did you mean '${nearest}'?` : ''
+
   throw new TypeError(`${problem} '${word}'.${guess} Known: ${known.join(', ')}`)
 }
 

@@ -8,19 +8,26 @@ import { watchClock } from './clock.ts'
  * implies the others: React Native has a `window` without events, and a Web Worker has events but
  * no `document`. In Node, only wake-ups are reported.
  */
-export function watchNetwork(changed: () => void): () => void {
-  const stopWatchingClock = watchClock(changed)
+export function watchNetwork(onChange: () => void): () => void {
+  const stopWatchingClock = watchClock(onChange)
   const { document, navigator } = globalThis as {
     document?: Document
     navigator?: { connection?: EventTarget }
   }
+
+  const onVisibilityChange = () => {
+    if (!document?.hidden) {
+      onChange()
+    }
+  }
+
   const watching = new AbortController()
-  const until = { signal: watching.signal }
-  globalThis.addEventListener?.('online', changed, until)
-  globalThis.addEventListener?.('pageshow', changed, until)
-  document?.addEventListener('resume', changed, until)
-  document?.addEventListener('visibilitychange', () => document.hidden || changed(), until)
-  navigator?.connection?.addEventListener('change', changed, until)
+  const options = { signal: watching.signal }
+  globalThis.addEventListener?.('online', onChange, options)
+  globalThis.addEventListener?.('pageshow', onChange, options)
+  document?.addEventListener('resume', onChange, options)
+  document?.addEventListener('visibilitychange', onVisibilityChange, options)
+  navigator?.connection?.addEventListener('change', onChange, options)
 
   return () => {
     watching.abort()
@@ -29,10 +36,10 @@ export function watchNetwork(changed: () => void): () => void {
 }
 
 /**
- * Calls `hidden` when the page is closed, or put into the back/forward cache. Returns a function
+ * Calls `onHide` when the page is closed, or put into the back/forward cache. Returns a function
  * that stops watching.
  */
-export function watchPageHide(hidden: () => void): () => void {
-  globalThis.addEventListener?.('pagehide', hidden)
-  return () => globalThis.removeEventListener?.('pagehide', hidden)
+export function watchPageHide(onHide: () => void): () => void {
+  globalThis.addEventListener?.('pagehide', onHide)
+  return () => globalThis.removeEventListener?.('pagehide', onHide)
 }

@@ -61,6 +61,7 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   gossip: { lane: 2, ordered: false },
 }
 
+/** Returns the record layer's channel for one of a path's channels. `path` is the path's number. */
 export function channelOf({ via }: Path, path: number, name: ChannelName): RecordChannel {
   return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
 }

@@ -31,8 +31,8 @@ export async function within<Result>(
 ): Promise<Result> {
   const abortedError = () =>
     new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
-  closed.throwIfAborted()
 
+  closed.throwIfAborted()
   if (signal?.aborted) {
     throw abortedError()
   }
@@ -53,16 +53,16 @@ export async function within<Result>(
     return late?.() ?? new WaypostError('timeout', `${what} ${problem} ${deadline.timeoutMs} ms`)
   }
 
-  const ending = new AbortController()
-  const ended = Promise.withResolvers<never>()
+  const workController = new AbortController()
+  const endedEarly = Promise.withResolvers<never>()
   const cancelDeadline = setDeadline(deadline, (reason) => {
     const error = errorFor(reason)
-    ended.reject(error)
-    ending.abort(error)
+    endedEarly.reject(error)
+    workController.abort(error)
   })
 
   try {
-    return await Promise.race([ended.promise, work(ending.signal)])
+    return await Promise.race([endedEarly.promise, work(workController.signal)])
   } finally {
     cancelDeadline()
   }

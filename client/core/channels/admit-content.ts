@@ -6,14 +6,15 @@ import type { Fields, Peer } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Arrival } from './messages.ts'
 
-export interface ContentRoom {
+/** The part of a room's view that knows who is a member. */
+export interface MemberGate {
   readonly everyone: readonly Endpoint[]
   admit(arrival: Arrival): void
 }
 
 /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
 export function admitContent(
-  room: ContentRoom,
+  room: MemberGate,
   from: Endpoint,
   receive: (peer: Peer<Fields>) => void,
   refuse: Arrival['refuse'],

@@ -35,7 +35,7 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 const BACKLOG_OVERHEAD_BYTES = 256
 
 /** The work that is queued for a sending channel or for a remote endpoint. */
-const queueOf = oncePer(() => ({ tasks: new SerialQueue(), bytes: 0 }))
+const getQueue = oncePer(() => ({ tasks: new SerialQueue(), bytes: 0 }))
 
 /**
  * Like `owner.send`, but compresses the message first. The time that this takes counts towards the
@@ -47,29 +47,28 @@ export async function sendCompressed(
   ...[bytes, options, ...rest]: Parameters<ChannelOwner['send']>
 ): Promise<Via> {
   const { timeoutMs, signal, reliable } = options
-  const startMs = nowMs()
+  const deadlineMs = nowMs() + (timeoutMs ?? DEFAULT_TIMEOUT_MS)
 
   // Unreliable messages have no order to keep.
-  const queue = queueOf(reliable === false ? {} : channel)
+  const queue = getQueue(reliable === false ? {} : channel)
   const limits = { timeoutMs, signal, closed: new AbortController().signal }
+
   return within('send', limits, async (ended) => {
     return queue.tasks.run(async () => {
-      const packed = ended.aborted ? bytes : await pack(bytes)
+      const compressed = ended.aborted ? bytes : await compressMessage(bytes)
       ended.throwIfAborted()
 
-      const remainingMs = Math.max(
-        1,
-        Math.ceil((timeoutMs ?? DEFAULT_TIMEOUT_MS) + startMs - nowMs()),
-      )
+      const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
 
       // The promise is wrapped, so that the next message does not wait for this one to be
       // delivered.
-      return { sending: owner.send(packed, { ...options, timeoutMs: remainingMs }, ...rest) }
+      return { sending: owner.send(compressed, { ...options, timeoutMs: remainingMs }, ...rest) }
     })
   }).then(({ sending }) => sending)
 }
 
-async function pack(bytes: Uint8Array): Promise<Uint8Array> {
+/** Returns the same bytes if the message is small, or if it does not shrink. */
+async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
   const message = bytes.length < COMPRESS_FROM_BYTES ? undefined : decodeMessage(bytes)
   if (message === undefined || !hasContent(message)) {
     return bytes
@@ -88,7 +87,7 @@ export async function validateCompressed<Result>(
   validate: (value: unknown) => Result,
 ) {
   const body = message.value
-  const queue = queueOf(message.endpoint)
+  const queue = getQueue(message.endpoint)
   if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) {
     return { issues: true }
   }

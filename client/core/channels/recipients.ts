@@ -21,13 +21,13 @@ function namesFor(to: To): string[] {
  */
 export function distinctRecipients(to: To | readonly To[]): To[] {
   const recipients = isList(to) ? to : [to]
-  const listed = new Set(recipients.map((each) => namesFor(each)[0]))
-  const kept = new Set<string | undefined>()
+  const listed = new Set(recipients.map((recipient) => namesFor(recipient)[0]))
+  const seen = new Set<string | undefined>()
 
-  return recipients.filter((each) => {
-    const [name, ...broaderNames] = namesFor(each)
-    const isRepeated = kept.has(name)
-    kept.add(name)
+  return recipients.filter((recipient) => {
+    const [name, ...broaderNames] = namesFor(recipient)
+    const isRepeated = seen.has(name)
+    seen.add(name)
 
     return !isRepeated && !broaderNames.some((broader) => listed.has(broader))
   })

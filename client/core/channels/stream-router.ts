@@ -15,9 +15,9 @@ import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import { LinkStreams } from '../streams/link-streams.ts'
+import { LinkStreams, type StreamsListener } from '../streams/link-streams.ts'
 import type { PeerStream, Remote } from '../streams/stream.ts'
-import { admitContent, type ContentRoom } from './admit-content.ts'
+import { admitContent, type MemberGate } from './admit-content.ts'
 import { Downloads } from './files/receive.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
@@ -39,7 +39,7 @@ export interface StreamsOwner {
   readonly channels: StreamChannels<Contact>
   readonly views: ReadonlyMap<
     string,
-    ContentRoom & { readonly channels: StreamChannels<Peer<Fields>> }
+    MemberGate & { readonly channels: StreamChannels<Peer<Fields>> }
   >
   dropped(reason: DropReason): void
 }
@@ -75,7 +75,6 @@ export class Streams {
    * it.
    */
   async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
-    const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
 
     try {
@@ -88,37 +87,49 @@ export class Streams {
         return
       }
 
-      dropped('malformed')
+      this.#owner.dropped('malformed')
       return stream.refuse('malformed')
     }
 
-    const view = views.get(incoming.room)
+    this.#route(incoming, from)
+  }
+
+  #route(incoming: IncomingStream, from: PeerLink): void {
+    const { views, links, channels } = this.#owner
+    const { stream } = incoming
 
     // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id)) {
-      stream.refuse('not-a-member')
+      return stream.refuse('not-a-member')
     }
+
     // The sender may not have been announced as a member yet. In that case, the room holds the
     // stream until the announcement.
-    else if (view !== undefined) {
-      admitContent(
+    const view = views.get(incoming.room)
+    if (view !== undefined) {
+      return admitContent(
         view,
         from,
         (peer) => passToChannel(view.channels, incoming, peer),
         (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
       )
-    } else if (incoming.room !== '' || !from.isVisible) {
-      stream.refuse('not-a-member')
-    } else if (lacks(from, DENIED.mail)) {
-      stream.refuse('not-allowed')
-    } else {
-      passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
     }
+
+    const isForClientChannel = incoming.room === ''
+    if (!isForClientChannel || !from.isVisible) {
+      return stream.refuse('not-a-member')
+    }
+
+    if (lacks(from, DENIED.mail)) {
+      return stream.refuse('not-allowed')
+    }
+
+    passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
   }
 
   open(label: string, link: PeerLink): PeerStream {
     link.connect()
-    return this.#of(link).open(label)
+    return this.#getStreams(link).open(label)
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
@@ -129,7 +140,7 @@ export class Streams {
     }
 
     this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
-    this.#of(link).message(message)
+    this.#getStreams(link).message(message)
   }
 
   count(link: PeerLink): number {
@@ -147,25 +158,26 @@ export class Streams {
     this.#links.delete(link)
 
     if (machine !== undefined && link.isVisible) {
-      this.#ended.set(link.id + link.connectionId, machine)
+      this.#ended.set(endedKey(link), machine)
     }
   }
 
+  /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
   linkChanged(link: PeerLink): void {
-    if (link.isVisible && !link.isClosed && this.#ended.has(link.id + link.connectionId)) {
-      this.#of(link)
+    if (link.isVisible && !link.isClosed && this.#ended.has(endedKey(link))) {
+      this.#getStreams(link)
     }
   }
 
   /** Ends the streams of a room. Resolves when all reachable peers have been notified. */
   async closeRoom(room: string): Promise<void> {
     this.#downloads.close(new WaypostError('closed', `the room '${room}' is closed`), room)
-    await Promise.all(
-      [...this.#links].map(([link, streams]) => {
-        const known = streams.closeRoom(room)
-        return link.isReachable ? known : undefined
-      }),
-    )
+
+    const notifications = [...this.#links].map(([link, streams]) => {
+      const notified = streams.closeRoom(room)
+      return link.isReachable ? notified : undefined
+    })
+    await Promise.all(notifications)
   }
 
   /**
@@ -174,12 +186,10 @@ export class Streams {
    */
   async close(): Promise<void> {
     this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
-    const open = [...this.#links].filter(([link]) => link.isReachable)
-    await withDeadline(
-      Promise.all(open.map(([, streams]) => streams.shutDown())),
-      FLUSH_TIMEOUT_MS,
-      () => {},
-    )
+
+    const reachable = [...this.#links].filter(([link]) => link.isReachable)
+    const notifications = reachable.map(([, streams]) => streams.shutDown())
+    await withDeadline(Promise.all(notifications), FLUSH_TIMEOUT_MS, () => {})
 
     for (const streams of this.#links.values()) {
       streams.close()
@@ -188,49 +198,17 @@ export class Streams {
     this.#links.clear()
   }
 
-  #of(link: PeerLink): LinkStreams {
-    const known = this.#links.get(link)
-    if (known !== undefined) {
-      return known
+  #getStreams(link: PeerLink): LinkStreams {
+    const existing = this.#links.get(link)
+    if (existing !== undefined) {
+      return existing
     }
 
-    const key = link.id + link.connectionId
-    const machine = this.#ended.get(key)
-    this.#ended.delete(key)
+    const machine = this.#ended.get(endedKey(link))
+    this.#ended.delete(endedKey(link))
 
-    const { parts, streamHandlers, dropped } = this.#owner
-    const streams = new LinkStreams(
-      { peer: link.id, even: parts.identity.connectionId < link.connectionId, machine },
-      {
-        send: async (message) => {
-          const { length } = message
-          // One lost message would corrupt every stream on the link, so these messages never time
-          // out. Each stream has its own timeout instead.
-          await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
-          this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
-        },
-        turn: (share, bytes) =>
-          this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
-        remote: remoteOf(link, this.#owner.links),
-        isReachable: () => link.isReachable,
-        opened: (stream) => {
-          if (stream.label === CHANNEL_STREAM) {
-            this.#receiveForChannel(stream, link)
-            return
-          }
-
-          const handler = streamHandlers.get(stream.label)
-          if (handler === undefined) {
-            return stream.refuse('unwanted')
-          }
-
-          stream.accept()
-          handler(stream, link)
-        },
-        dropped,
-      },
-    )
-
+    const even = this.#owner.parts.identity.connectionId < link.connectionId
+    const streams = new LinkStreams({ peer: link.id, even, machine }, this.#createListener(link))
     this.#links.set(link, streams)
 
     if (machine !== undefined) {
@@ -239,9 +217,48 @@ export class Streams {
 
     return streams
   }
+
+  #createListener(link: PeerLink): StreamsListener {
+    return {
+      send: async (message) => {
+        const { length } = message
+
+        // One lost message would corrupt every stream on the link, so these messages never time
+        // out. Each stream has its own timeout instead.
+        await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
+        this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
+      },
+      turn: (share, bytes) =>
+        this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
+      remote: createRemote(link, this.#owner.links),
+      isReachable: () => link.isReachable,
+      opened: (stream) => this.#opened(stream, link),
+      dropped: (reason) => this.#owner.dropped(reason),
+    }
+  }
+
+  /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
+  #opened(stream: PeerStream, from: PeerLink): void {
+    if (stream.label === CHANNEL_STREAM) {
+      void this.#receiveForChannel(stream, from)
+      return
+    }
+
+    const handler = this.#owner.streamHandlers.get(stream.label)
+    if (handler === undefined) {
+      return stream.refuse('unwanted')
+    }
+
+    stream.accept()
+    handler(stream, from)
+  }
 }
 
-function remoteOf(first: PeerLink, { all }: Links): Remote {
+function endedKey({ id, connectionId }: PeerLink): string {
+  return id + connectionId
+}
+
+function createRemote(first: PeerLink, { all }: Links): Remote {
   // After a long absence, an endpoint returns with a new link.
   let latest = first
   const link = () => {
@@ -249,11 +266,21 @@ function remoteOf(first: PeerLink, { all }: Links): Remote {
     return latest
   }
 
-  const probe = () =>
-    link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
+  const probe = async () => {
+    if (!link().isKnown) {
+      return false
+    }
+
+    const sending = link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
+    return sending.then(
+      () => true,
+      () => false,
+    )
+  }
+
   return {
     hasLeft: () => link().hasLeft && !link().isKnown,
-    probe: async () => link().isKnown && probe().then(Boolean, () => false),
+    probe,
     siblings: () => [...all.values()].filter(({ id, isKnown }) => id === first.id && isKnown),
   }
 }

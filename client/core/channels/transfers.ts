@@ -21,6 +21,8 @@ import type { ChannelOwner } from './messages.ts'
  * a longer header is refused.
  */
 const HEADER_BYTES_MAX = 4_096
+/** The header begins with its length, in big-endian order. */
+const LENGTH_BYTES = 2
 
 /**
  * A stream whose header has been read. Whoever receives it must call `stream.accept()` or
@@ -41,13 +43,13 @@ export interface IncomingStream {
 
 export type FilePart = Pick<IncomingStream, 'file' | 'resume'>
 
-export type Owner = Pick<
+export type TransferOwner = Pick<
   ChannelOwner,
   'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'
 >
 
 export async function openStream(
-  owner: Owner,
+  owner: TransferOwner,
   channel: string,
   options: StreamOptions & { readonly to: To } = {} as never,
 ): Promise<ByteStream> {
@@ -58,7 +60,8 @@ export async function openStream(
     throw new TypeError('open: `to` is missing; a stream goes to one peer')
   }
 
-  const stream = await begin(owner, endpointOf(owner, options.to), [channel], options)
+  const endpoint = findRecipient(owner, options.to)
+  const stream = await openWithHeader(owner, endpoint, [channel], options)
   stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
 
@@ -84,7 +87,8 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
   return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
 }
 
-export function endpointOf(owner: Owner, to: To): Endpoint {
+/** Returns the endpoint to which a transfer goes. Throws if there is none, or we may not send. */
+export function findRecipient(owner: TransferOwner, to: To): Endpoint {
   owner.checkRight(to)
 
   try {
@@ -95,8 +99,8 @@ export function endpointOf(owner: Owner, to: To): Endpoint {
 }
 
 /** Opens a stream and writes its header, which consists of the room's name and these values. */
-export async function begin(
-  owner: Owner,
+export async function openWithHeader(
+  owner: TransferOwner,
   endpoint: Endpoint,
   header: readonly unknown[],
   limits: Pick<CallLimits, 'timeoutMs' | 'signal'>,
@@ -105,7 +109,7 @@ export async function begin(
   checkSignal(limits.signal)
 
   const bytes = encodeCbor([owner.room, ...header], 'file')
-  if (bytes.length + 2 > HEADER_BYTES_MAX) {
+  if (LENGTH_BYTES + bytes.length > HEADER_BYTES_MAX) {
     throw new WaypostError('too-large', "the file's name and metadata are too long", {
       hint: `Together with the names of the room and the channel, they must fit into ${HEADER_BYTES_MAX} bytes.`,
     })
@@ -116,8 +120,9 @@ export async function begin(
   stream.hasWriteTimeout = true
   stream.limit(limits)
 
+  const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
   const writer = stream.writable.getWriter()
-  await writer.write(concat([Uint8Array.of(bytes.length >> 8, bytes.length & 255), bytes]))
+  await writer.write(concat([length, bytes]))
   writer.releaseLock()
 
   return stream
@@ -133,7 +138,8 @@ export async function receiveStream(
 ): Promise<IncomingStream> {
   const reader = stream.readable.getReader()
   let bytes = new Uint8Array()
-  let end = HEADER_BYTES_MAX
+  let end = HEADER_BYTES_MAX // Until we have read the header's length.
+
   while (bytes.length < end) {
     const chunk = await stream.watch(reader.read(), 'the peer sent no header', true)
     if (chunk.done) {
@@ -142,8 +148,9 @@ export async function receiveStream(
 
     bytes = concat([bytes, chunk.value])
 
-    if (bytes.length >= 2) {
-      end = 2 + ((bytes[0] as number) << 8) + (bytes[1] as number)
+    if (bytes.length >= LENGTH_BYTES) {
+      const [high = 0, low = 0] = bytes
+      end = LENGTH_BYTES + (high << 8) + low
     }
 
     if (end > HEADER_BYTES_MAX || bytes.length > end) {
@@ -151,23 +158,28 @@ export async function receiveStream(
     }
   }
 
-  stream.readable = continued(reader)
+  stream.readable = remainingBytes(reader)
 
-  const [room, channel, file] = decodeCbor(bytes.subarray(2))
+  const [room, channel, file] = decodeCbor(bytes.subarray(LENGTH_BYTES))
   if (typeof room !== 'string' || typeof channel !== 'string') {
     throw new RangeError('the header names no room and channel')
   }
 
   stream.room = room
   stream.hasWriteTimeout = file === undefined
-  return { room, channel, stream, ...(file !== undefined && (await offered(file))) }
+  if (file === undefined) {
+    return { room, channel, stream }
+  }
+
+  const filePart = await offered(file)
+  return { room, channel, stream, ...filePart }
 }
 
 /**
  * Returns a new stream of the bytes after the header, because `new Response()` refuses a stream
  * that has been read from.
  */
-function continued(
+function remainingBytes(
   reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>,
 ): ByteStream['readable'] {
   return new ReadableStream(

@@ -34,7 +34,8 @@ export function passToChannel<From extends Contact>(
   }
 
   channel.streams ??= new WaitingStreams(channel.listeners)
-  ;(channel.streams as WaitingStreams<From>).receive(incoming, from)
+  const waiting = channel.streams as WaitingStreams<From>
+  waiting.receive(incoming, from)
 }
 
 class WaitingStreams<From> {
@@ -52,10 +53,8 @@ class WaitingStreams<From> {
   receive(incoming: IncomingStream, from: From): void {
     this.deliver()
 
-    if (
-      !this.#listeners.has(incoming.file ? 'file' : 'stream') &&
-      this.#streams.length >= WAITING_STREAMS_MAX
-    ) {
+    const hasListener = this.#listeners.has(incoming.file ? 'file' : 'stream')
+    if (!hasListener && this.#streams.length >= WAITING_STREAMS_MAX) {
       return incoming.stream.refuse('too-many-waiting')
     }
 

@@ -24,11 +24,11 @@ import {
   type RoomListener,
   wrongPasswordError,
 } from './room-connection.ts'
-import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
+import type { Membership, ClientServices } from './room-keys-interface.ts'
 
 const loadPasswords = () => loadCode(() => import('./password-filter.ts'))
 
-export interface RoomRegistry extends RoomKeysOwner {
+export interface ActiveRoomOwner extends ClientServices {
   readonly allRooms: Set<ActiveRoom>
   /** This must precede any use of the member's access. */
   checkUser(room: RoomConnection, member: KnownMember): void
@@ -52,7 +52,7 @@ export interface ApplicationView {
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
   /** The member has sent us something through the relay. */
-  heard(member: KnownMember): void
+  receivedRelayed(member: KnownMember): void
   resumed(resumption: Resumption): void
   logged(entry: LogEntry): void
   receiveUnreliable(member: KnownMember, payload: Uint8Array): void
@@ -74,7 +74,7 @@ export interface ApplicationView {
 const FLUSH_TIMEOUT_MS = 1_000
 
 /** Without credentials, we join as a guest. */
-export interface StayOptions extends Partial<RoomConnectionOptions> {
+export interface ActiveRoomOptions extends Partial<RoomConnectionOptions> {
   readonly password?: string | undefined
 }
 
@@ -84,7 +84,7 @@ export class ActiveRoom {
   readonly connection: RoomConnection
   readonly membership: Membership
   state: HandleState = 'connecting'
-  readonly #owner: RoomRegistry
+  readonly #owner: ActiveRoomOwner
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
   view: ApplicationView | undefined
@@ -92,14 +92,14 @@ export class ActiveRoom {
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
   /** Number of `join()` calls that are waiting for us to enter the room. */
-  #waiting = 0
+  #waitingCalls = 0
   /** When the password's key was ready. The edge is not contacted before that. */
-  #derivedAtMs = Number.POSITIVE_INFINITY
+  #passwordReadyAtMs = Number.POSITIVE_INFINITY
 
   constructor(
     name: string,
-    owner: RoomRegistry,
-    { password, credentials = NO_BYTES, ...connectionOptions }: StayOptions = {},
+    owner: ActiveRoomOwner,
+    { password, credentials = NO_BYTES, ...connectionOptions }: ActiveRoomOptions = {},
   ) {
     this.name = name
     this.password = password
@@ -119,7 +119,7 @@ export class ActiveRoom {
         onConnecting: () => owner.links.prepareDirect(),
         ...connectionOptions,
       },
-      this.#listener(),
+      this.#createListener(),
     )
 
     owner.allRooms.add(this)
@@ -135,23 +135,24 @@ export class ActiveRoom {
     this.#isStarted = true
 
     if (this.password === undefined) {
-      void this.connection.start(
-        this.isHidden ? undefined : (hello ?? makeHello(this.#owner.parts.suite)),
-      )
-    } else {
-      loadPasswords()
-        .then((code) => code.joinWithPassword(this, this.#owner))
-        .then(() => {
-          this.#derivedAtMs = nowMs()
-        })
-        .catch((error) => this.fail(error))
+      // Only the application's rooms create links at once, so only they send a hello.
+      const ourHello = this.isHidden ? undefined : (hello ?? makeHello(this.#owner.parts.suite))
+      void this.connection.start(ourHello)
+      return
     }
+
+    loadPasswords()
+      .then((code) => code.joinWithPassword(this, this.#owner))
+      .then(() => {
+        this.#passwordReadyAtMs = nowMs()
+      })
+      .catch((error) => this.fail(error))
   }
 
   /** Abandons the join with the given error. */
   fail(error: unknown): void {
     this.#entering.reject(error)
-    this.#become('closed')
+    this.#setState('closed')
     void this.leave()
   }
 
@@ -172,7 +173,7 @@ export class ActiveRoom {
    */
   wait(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    this.#waiting++
+    this.#waitingCalls++
 
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
       if (reason === 'timeout' && this.state === 'connected') {
@@ -184,9 +185,9 @@ export class ActiveRoom {
         reject(new WaypostError(reason, message, { cause: signal?.reason }))
       }
 
-      this.#waiting--
+      this.#waitingCalls--
 
-      if (this.#waiting === 0 && this.state === 'connecting') {
+      if (this.#waitingCalls === 0 && this.state === 'connecting') {
         void this.leave()
       }
     })
@@ -205,7 +206,8 @@ export class ActiveRoom {
       return listener.delayError
     }
 
-    if (this.password && !problem && nowMs() - this.#derivedAtMs < timeoutMs / 2) {
+    const hasEdgeHadLittleTime = nowMs() - this.#passwordReadyAtMs < timeoutMs / 2
+    if (this.password && !problem && hasEdgeHadLittleTime) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
     }
 
@@ -255,69 +257,16 @@ export class ActiveRoom {
     }
   }
 
-  #listener(): RoomListener {
+  // ---- events of the connection -----------------------------------------------------------------
+
+  #createListener(): RoomListener {
     const { links, dropped } = this.#owner
+
     return {
-      entered: (again) => {
-        // The room is treated as password-protected only if every member has a password. Otherwise
-        // a single member could lock an open room. Nor can members that have lost their sockets.
-        // The rooms of features never have a password.
-        const isLocked =
-          !isReservedName(this.name) &&
-          this.members.some(({ attendance }) => attendance === 'present') &&
-          this.members.every(({ credentials }) => hasPasswordProof(credentials))
-        if (!again && this.password === undefined && isLocked) {
-          return this.fail(wrongPasswordError(this.name))
-        }
-
-        links.roomChanged()
-
-        if (!again && !this.isHidden) {
-          links.connectAll(this.members)
-        }
-
-        this.#become('connected')
-        this.#entering.resolve()
-      },
-      interrupted: () => {
-        if (this.#isReplaced) {
-          this.markReplaced()
-        }
-
-        links.roomChanged()
-
-        if (this.state === 'connected') {
-          this.#become('reconnecting')
-        } else {
-          // The socket closed while the roster was loading.
-          for (const member of this.members) {
-            this.view?.reachChanged(member)
-          }
-        }
-      },
-      arrived: (member, hello) => {
-        this.#owner.checkUser(this.connection, member)
-
-        const link = links.arrived(this.connection, member, !this.isHidden)
-        if (hello !== undefined) {
-          link.greeted(this.connection, hello)
-        }
-
-        this.view?.arrived(member)
-      },
-      departed: (member, departure) => {
-        const link = links.all.get(member.connectionId)
-        if (link) {
-          link.hasLeft = departure !== 'timeout'
-        }
-
-        if (departure === 'revoked') {
-          link?.closeDirect()
-        }
-
-        links.departed(this.connection, member)
-        this.view?.departed(member, departure)
-      },
+      entered: (again) => this.#entered(again),
+      interrupted: () => this.#interrupted(),
+      arrived: (member, hello) => this.#arrived(member, hello),
+      departed: (member, departure) => this.#departed(member, departure),
       described: (member) => {
         this.#owner.checkUser(this.connection, member)
         this.view?.described(member)
@@ -329,27 +278,96 @@ export class ActiveRoom {
       resumed: (resumption) => this.view?.resumed(resumption),
       logged: (entry) => this.view?.logged(entry),
       throttled: () => this.view?.delivery.throttled(),
-      received: (as, member, payload) => {
-        const link = links.all.get(member.connectionId)
-        if (as === 'relay') {
-          this.view?.heard(member)
-          link?.relayed(this.connection, payload)
-        } else if (as === 'signal') {
-          link?.signalled(payload)
-        } else {
-          this.view?.receiveUnreliable(member, payload)
-        }
-      },
+      received: (as, member, payload) => this.#received(as, member, payload),
       dropped,
-      ended: (end, cause, edge) => {
-        // Our own later join replaced the socket.
-        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end
-        this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
-      },
+      ended: (reason, cause, edge) => this.#ended(reason, cause, edge),
     }
   }
 
-  #become(state: HandleState, error?: WaypostError): void {
+  #entered(again: boolean): void {
+    if (!again && this.password === undefined && this.#needsPassword()) {
+      return this.fail(wrongPasswordError(this.name))
+    }
+
+    const { links } = this.#owner
+    links.roomChanged()
+    if (!again && !this.isHidden) {
+      links.connectAll(this.members)
+    }
+
+    this.#setState('connected')
+    this.#entering.resolve()
+  }
+
+  /**
+   * A room counts as protected only if every member has a password, and one of them is connected.
+   * Otherwise a single member could lock an open room. The rooms of features have no password.
+   */
+  #needsPassword(): boolean {
+    const { members } = this
+    return (
+      !isReservedName(this.name) &&
+      members.some(({ attendance }) => attendance === 'present') &&
+      members.every(({ credentials }) => hasPasswordProof(credentials))
+    )
+  }
+
+  #interrupted(): void {
+    if (this.#isReplaced) {
+      this.markReplaced()
+    }
+
+    this.#owner.links.roomChanged()
+
+    if (this.state === 'connected') {
+      this.#setState('reconnecting')
+    } else {
+      // The socket closed while the roster was loading.
+      for (const member of this.members) {
+        this.view?.reachChanged(member)
+      }
+    }
+  }
+
+  #arrived(member: KnownMember, hello: Uint8Array | undefined): void {
+    this.#owner.checkUser(this.connection, member)
+
+    const link = this.#owner.links.arrived(this.connection, member, !this.isHidden)
+    if (hello !== undefined) {
+      link.greeted(this.connection, hello)
+    }
+
+    this.view?.arrived(member)
+  }
+
+  #departed(member: KnownMember, departure: Departure): void {
+    const { links } = this.#owner
+    const link = links.all.get(member.connectionId)
+    if (link !== undefined) {
+      link.hasLeft = departure !== 'timeout'
+    }
+
+    if (departure === 'revoked') {
+      link?.closeDirect()
+    }
+
+    links.departed(this.connection, member)
+    this.view?.departed(member, departure)
+  }
+
+  #received(as: 'relay' | 'signal' | 'broadcast', member: KnownMember, payload: Uint8Array): void {
+    const link = this.#owner.links.all.get(member.connectionId)
+    if (as === 'relay') {
+      this.view?.receivedRelayed(member)
+      link?.relayed(this.connection, payload)
+    } else if (as === 'signal') {
+      link?.signalled(payload)
+    } else {
+      this.view?.receiveUnreliable(member, payload)
+    }
+  }
+
+  #setState(state: HandleState, error?: WaypostError): void {
     if (this.state === state) {
       return
     }
@@ -358,10 +376,14 @@ export class ActiveRoom {
     this.view?.stateChanged(state, error)
   }
 
-  #ended(reason: EndReason, error: WaypostError): void {
+  #ended(endReason: EndReason, cause: unknown, edge: URL): void {
+    // If our own later join has replaced the socket, we have simply left.
+    const reason = this.#isReplaced && endReason === 'superseded' ? 'left' : endReason
+    const error = roomErrorOf(reason, this.name, cause, edge)
+
     this.#entering.reject(error)
     this.view?.delivery.end(error)
-    this.#become('closed', reason === 'left' ? undefined : error)
+    this.#setState('closed', reason === 'left' ? undefined : error)
 
     if (this.view && !this.#leaving) {
       void this.#owner.streams?.closeRoom(this.name)

@@ -22,9 +22,10 @@ export async function block(
 ): Promise<void> {
   checkPeerId(peer)
   setBlocked(client, peer, isBlocked)
-  await client.parts.storage?.commit(
-    new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]),
-  )
+
+  // An empty value marks the peer, and undefined deletes the mark.
+  const mark = isBlocked ? new Uint8Array() : undefined
+  await client.parts.storage?.commit(new Map([[BLOCKED + peer, mark]]))
 }
 
 /**

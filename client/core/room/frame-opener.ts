@@ -41,10 +41,10 @@ interface Sender {
   readonly verifier: Promise<CompactVerifier | undefined>
   readonly reliable: SerialQueue
   isOpeningPresence: boolean
-  nextPresence?: { readonly frame: Frame; resolve(result: Opening): void } | undefined
+  nextPresence?: { readonly frame: Frame; resolve(result: PendingResult): void } | undefined
 }
 
-type Opening = OpenResult | Promise<OpenResult>
+type PendingResult = OpenResult | Promise<OpenResult>
 
 const dropped = (reason: DropReason): OpenResult => ({ outcome: 'dropped', reason })
 
@@ -82,7 +82,7 @@ export class FrameOpener {
       return dropped('malformed')
     }
 
-    const sender = this.#senderOf(member, hash)
+    const sender = this.#getSender(member, hash)
     switch (frame.header.kind) {
       case 'reliable':
         return this.#withinLimit(sender, bytes.length, () => this.#openReliable(sender, frame))
@@ -114,7 +114,7 @@ export class FrameOpener {
     }
   }
 
-  #senderOf(member: KeyMember, hash: string): Sender {
+  #getSender(member: KeyMember, hash: string): Sender {
     const sender = this.#senders.get(member) ?? {
       hash,
       peerId: member.id,
@@ -127,11 +127,12 @@ export class FrameOpener {
     return sender
   }
 
-  async #withinLimit(sender: Sender, length: number, open: () => Opening): Promise<OpenResult> {
+  async #withinLimit(sender: Sender, length: number, open: () => PendingResult): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
     const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
     const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_PEER : WAITING_BYTES_PER_PEER
-    if ((this.#waitingBytesByPeer.get(sender.peerId) ?? 0) + cost > allowedBytes) {
+    const peerBytes = this.#waitingBytesByPeer.get(sender.peerId) ?? 0
+    if (peerBytes + cost > allowedBytes) {
       return dropped('too-much-held')
     }
 
@@ -202,7 +203,8 @@ export class FrameOpener {
     const verifying = this.#verify(sender, frame)
 
     return this.#records.run(async () => {
-      if (!(await verifying)) {
+      const isSigned = await verifying
+      if (!isSigned) {
         return dropped('signature')
       }
 
@@ -216,7 +218,8 @@ export class FrameOpener {
     return verifier !== undefined && this.#cipher.verify(sender.hash, verifier, frame)
   }
 
-  #decrypt(sender: Sender, frame: Frame, kind: FrameKind, arrivedAtMs = nowMs()): Opening {
+  /** Asks the key machine for the frame's key, which may have to be fetched, and decrypts it. */
+  #decrypt(sender: Sender, frame: Frame, kind: FrameKind, arrivedAtMs = nowMs()): PendingResult {
     if (this.#isClosed) {
       return dropped('closed')
     }
@@ -224,6 +227,7 @@ export class FrameOpener {
     const { keyId, stream, counter, seen } = frame.header
     const label = { kind, stream, counter, seen }
     const decryptWith = async (key: FrameKey | KeyFailure): Promise<OpenResult> => {
+      // A string says why there is no key.
       if (typeof key === 'string') {
         return this.#isClosed ? dropped('closed') : { outcome: key, ...label }
       }
@@ -235,6 +239,7 @@ export class FrameOpener {
     return new Promise((resolve) => {
       const token = ++this.#lastToken
       this.#lookups.set(token, (key) => resolve(decryptWith(key)))
+
       const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
       this.#dispatch({ kind: 'open', ...lookup })
     })

@@ -33,13 +33,14 @@ import { slotOf } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
+import { endpointKey, parseConnectionId } from './endpoint-key.ts'
 import { FrameOpener } from './frame-opener.ts'
 import type {
   KeyMember,
   Membership,
   Placement,
-  RoomKeysOwner,
-  RoomKeysPort,
+  ClientServices,
+  KeySessionPort,
   SealOptions,
 } from './room-keys-interface.ts'
 
@@ -48,12 +49,10 @@ const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
 
 type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
 
-const endpointOf = ({ id, connectionId }: Pick<Endpoint, 'id' | 'connectionId'>) =>
-  `${connectionId} ${id}`
 
 export class KeySession {
-  readonly #owner: RoomKeysOwner
-  readonly #port: RoomKeysPort
+  readonly #owner: ClientServices
+  readonly #port: KeySessionPort
   readonly #room: string
   readonly #self: string
   readonly #machine: RoomKeyMachine
@@ -72,7 +71,7 @@ export class KeySession {
   readonly #closing = new AbortController()
   #lastToken = 0
 
-  constructor(owner: RoomKeysOwner, membership: Membership, port: RoomKeysPort) {
+  constructor(owner: ClientServices, membership: Membership, port: KeySessionPort) {
     const { suite, identity, network } = owner.parts
     const { name, credentials, passwordKey } = membership
     const tag = roomTag(network, name)
@@ -92,12 +91,12 @@ export class KeySession {
   // ---- the room's log ---------------------------------------------------------------------------
 
   update(member: KeyMember, placement: Placement): void {
-    const entry = entryOf(this.#hashOf(member), member, placement)
+    const entry = toMemberEntry(this.#getHash(member), member, placement)
     this.#runner.dispatch({ kind: 'member', member: entry })
   }
 
   left(member: KeyMember, isRevoked: boolean, atMs: number): void {
-    this.#runner.dispatch({ kind: 'left', member: this.#hashOf(member), isRevoked, atMs })
+    this.#runner.dispatch({ kind: 'left', member: this.#getHash(member), isRevoked, atMs })
   }
 
   outsiderRevoked(): void {
@@ -105,7 +104,7 @@ export class KeySession {
   }
 
   entered(placement: Placement, continuity: Continuity, atMs: number): void {
-    const self = entryOf(this.#self, this.#owner.parts.identity, placement)
+    const self = toMemberEntry(this.#self, this.#owner.parts.identity, placement)
     this.#runner.dispatch({ kind: 'entered', self, continuity, atMs })
   }
 
@@ -117,7 +116,7 @@ export class KeySession {
     this.#opener.ownRecordLogged(at)
   }
 
-  #hashOf(member: KeyMember): string {
+  #getHash(member: KeyMember): string {
     const hash = this.#hashes.get(member) ?? memberHash(member)
     this.#hashes.set(member, hash)
     return hash
@@ -126,7 +125,7 @@ export class KeySession {
   // ---- frames -----------------------------------------------------------------------------------
 
   open(sender: KeyMember, frame: Uint8Array, at: LogPosition | undefined): Promise<OpenResult> {
-    return this.#opener.open(sender, this.#hashOf(sender), frame, at)
+    return this.#opener.open(sender, this.#getHash(sender), frame, at)
   }
 
   async seal(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
@@ -135,7 +134,7 @@ export class KeySession {
     }
 
     return this.#sealQueues[content.kind].run(async () => {
-      // A member may be banned while we encrypt.
+      // A member may be banned while we encrypt. The frame is then sealed again, under a new key.
       let frame = await this.#sealOnce(content, options)
       while (frame !== undefined && !this.#isSendable(frame, options)) {
         frame = await this.#sealOnce(content, options)
@@ -160,6 +159,7 @@ export class KeySession {
     )
   }
 
+  /** Asks the machine for a key, and seals the frame with it. Undefined if no key is granted. */
   async #sealOnce(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
     const { withoutFormerMembers = false, signal } = options
     if (signal?.aborted || this.#closing.signal.aborted) {
@@ -189,7 +189,7 @@ export class KeySession {
 
   receive(from: Endpoint, bytes: Uint8Array): void {
     const message = t.tryDecode(KEY_MESSAGE, bytes)
-    const endpoint = endpointOf(from)
+    const endpoint = endpointKey(from)
     const sender = this.#machine.memberAt(endpoint)
 
     if (message === undefined) {
@@ -206,11 +206,10 @@ export class KeySession {
   /** Resolves to true once the member has the message. */
   async #send(to: string, message: KeyMessage): Promise<boolean> {
     const endpoint = this.#machine.endpointOf(to) ?? ''
-    const [connectionId = ''] = endpoint.split(' ')
-    const link = this.#owner.links.all.get(connectionId)
+    const link = this.#owner.links.all.get(parseConnectionId(endpoint))
 
     // A malicious edge may have given the member's connection id to another peer in another room.
-    if (link === undefined || endpointOf(link) !== endpoint) {
+    if (link === undefined || endpointKey(link) !== endpoint) {
       return false
     }
 
@@ -288,14 +287,14 @@ export class KeySession {
   }
 }
 
-function entryOf(
+function toMemberEntry(
   hash: string,
   endpoint: Pick<Endpoint, 'id' | 'connectionId'>,
   { address, log, joinPosition, isReachable }: Placement,
 ): MemberEntry {
   return {
     hash,
-    endpoint: endpointOf(endpoint),
+    endpoint: endpointKey(endpoint),
     slot: slotOf(address),
     joinedAt: { log, index: joinPosition },
     isReachable,

@@ -31,9 +31,9 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
-import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
+import type { Membership, ClientServices } from './room-keys-interface.ts'
 
-interface FilterOwner extends RoomKeysOwner {
+interface FilterOwner extends ClientServices {
   readonly streams: { abandoned(link: PeerLink): void } | undefined
 }
 
@@ -74,6 +74,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
 }
 
 class PasswordFilter implements RoomListener {
+  /** The members whose credentials prove that they know our password. */
   readonly proven = new WeakSet<KnownMember>()
   /** Members that have our password, but whose connection id belongs to another peer's link. */
   readonly #unlinkable = new WeakSet<KnownMember>()
@@ -130,7 +131,7 @@ class PasswordFilter implements RoomListener {
   entered(): void {
     const { roster, self } = this.#room.connection.machine
     for (const member of roster.members()) {
-      this.#update(member)
+      this.#reportMember(member)
 
       // A link from another room is held up until we have the proof, so we ask for it at once.
       if (this.#owner.links.to(member)?.isReachable) {
@@ -151,7 +152,7 @@ class PasswordFilter implements RoomListener {
       this.proven.add(member)
     }
 
-    this.#update(member)
+    this.#reportMember(member)
 
     if (this.proven.has(member)) {
       this.#listener.arrived(member, hello)
@@ -160,7 +161,8 @@ class PasswordFilter implements RoomListener {
 
   departed(member: KnownMember, departure: Departure): void {
     if (this.proven.delete(member)) {
-      // Otherwise what we have queued for it would be sent as soon as another room has the link.
+      // Discard what we have queued for a member that never confirmed the password. It would
+      // otherwise be sent as soon as another room uses the link.
       const link = this.#owner.links.to(member)
       if (link !== undefined && !this.#machine.permitsLink(member.connectionId)) {
         link.abandon()
@@ -184,7 +186,7 @@ class PasswordFilter implements RoomListener {
       this.#listener.reachChanged(member)
     }
 
-    this.#update(member)
+    this.#reportMember(member)
   }
 
   throttled(): void {
@@ -198,7 +200,7 @@ class PasswordFilter implements RoomListener {
 
     const signal = as === 'signal' ? nameOf(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
     if (signal === undefined) {
-      // Our proof then precedes our answer to the member's handshake.
+      // Asking for the link sends our proof, which must precede our answer to a handshake.
       if (as === 'relay') {
         this.permitsLink(from.connectionId)
       }
@@ -206,7 +208,8 @@ class PasswordFilter implements RoomListener {
       return this.#listener.received(as, from, payload)
     }
 
-    if (!equalMacs(payload, this.#encode(signal, from, this.#self))) {
+    const expected = this.#encodeSignal(signal, from, this.#self)
+    if (!equalMacs(payload, expected)) {
       return this.dropped('mac')
     }
 
@@ -227,7 +230,8 @@ class PasswordFilter implements RoomListener {
       return false
     }
 
-    if (!equalMacs(passwordProof(this.#key, member), passwordProofOf(member.credentials))) {
+    const expected = passwordProof(this.#key, member)
+    if (!equalMacs(expected, passwordProofOf(member.credentials))) {
       this.dropped('mac')
       return false
     }
@@ -245,7 +249,7 @@ class PasswordFilter implements RoomListener {
     return true
   }
 
-  #update(member: KnownMember): void {
+  #reportMember(member: KnownMember): void {
     // We cannot talk to such a member, but it must not count as one with another password.
     if (this.#unlinkable.has(member)) {
       return
@@ -272,14 +276,14 @@ class PasswordFilter implements RoomListener {
       case 'signal': {
         const member = connection.machine.roster.of(effect.to)
         if (member !== undefined && connection.machine.canReach(effect.to)) {
-          const payload = this.#encode(effect.signal, this.#self, member)
+          const payload = this.#encodeSignal(effect.signal, this.#self, member)
           connection.dispatch({ kind: 'signal', to: effect.to, payload })
         }
       }
     }
   }
 
-  #encode(signal: PasswordSignal, from: Presenter, to: Presenter): Uint8Array {
+  #encodeSignal(signal: PasswordSignal, from: Presenter, to: Presenter): Uint8Array {
     const type = Uint8Array.of(PASSWORD_SIGNAL[signal])
     const hasProof = signal === 'linkRequest' || signal === 'linkAnswer'
     return hasProof ? concat([type, linkProof(this.#key, from, to)]) : type

@@ -38,11 +38,14 @@ export interface RoomListener {
    * proof, until the member has shown that it knows the room's password now.
    */
   permitsLink?(connectionId: string): boolean
+  /** We are in the room, and the roster is complete. `again` is true after a reconnect. */
   entered(again: boolean): void
+  /** We have lost our socket, and are reconnecting. */
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */
   arrived(member: KnownMember, hello?: Uint8Array): void
   departed(member: KnownMember, departure: Departure): void
+  /** The member's entry in the roster has changed. */
   described(member: KnownMember): void
   /** The member has lost its socket, or either of us has reconnected. */
   reachChanged(member: KnownMember): void
@@ -71,7 +74,7 @@ export interface RoomConnectionOptions {
 /**
  * The frames that these inputs produce are batched into one WebSocket message per event loop turn.
  */
-const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set([
+const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'relay',
   'signal',
   'broadcast',
@@ -94,34 +97,27 @@ export class RoomConnection implements Relay {
   readonly #socket: EdgeSocket
   /** Our first handshake message. It is cleared once the links have had the chance to use it. */
   #hello: Hello | undefined
-  /** True if the members have received the hello. */
-  #isGreeted = false
+  #wasHelloDelivered = false
   /** Records that will be sent through this room once their links have finished encrypting them. */
   readonly #sealing = new Set<Promise<unknown>>()
-  #isCollecting = false
+  #isBatchScheduled = false
 
   constructor(options: RoomConnectionOptions, listener: RoomListener) {
-    const {
-      edges,
-      name: room,
-      identity,
-      metadata,
-      firstJoinWithinMs,
-      dropsLostMembers = false,
-    } = options
+    const { edges, name, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
 
-    this.name = room
+    this.name = name
     this.network = options.network
+    this.listener = listener
+    this.#options = options
+
     this.#socket = new EdgeSocket({
       edges,
-      path: roomPath(room),
-      room,
+      path: roomPath(name),
+      room: name,
       earlyJoin: options.earlyJoin,
       dispatch: (input) => this.dispatch(input),
     })
 
-    this.#options = options
-    this.listener = listener
     this.machine = new RoomClientMachine({
       peer: identity.bytes,
       session: identity.session,
@@ -143,11 +139,9 @@ export class RoomConnection implements Relay {
 
   /** Returns undefined if the member cannot be reached through this room now. */
   pathTo(connectionId: string): RelayPath | undefined {
-    const { address } = this.machine
-    const member = this.machine.canReach(connectionId)
-      ? this.machine.roster.of(connectionId)
-      : undefined
-    if (address === undefined || member === undefined) {
+    const { address, roster } = this.machine
+    const member = roster.of(connectionId)
+    if (address === undefined || member === undefined || !this.machine.canReach(connectionId)) {
       return undefined
     }
 
@@ -178,12 +172,12 @@ export class RoomConnection implements Relay {
    * for the response to this hello instead of sending its own.
    */
   get sentHello(): Hello | undefined {
-    return this.#isGreeted ? this.#hello : undefined
+    return this.#wasHelloDelivered ? this.#hello : undefined
   }
 
   #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
     this.#socket.accepted()
-    this.#isGreeted = greeted
+    this.#wasHelloDelivered = greeted
     this.listener.entered(again)
     this.#forgetHello()
   }
@@ -196,8 +190,8 @@ export class RoomConnection implements Relay {
 
   dispatch(input: RoomClientInput): void {
     this.#runner.dispatch(input)
-    if (COLLECTED.has(input.kind)) {
-      this.#collect()
+    if (BATCHED_INPUTS.has(input.kind)) {
+      this.#scheduleBatch()
     }
   }
 
@@ -213,14 +207,14 @@ export class RoomConnection implements Relay {
    * because their encryption finishes in different tasks. That would cost more, since Cloudflare
    * bills the edge for each WebSocket message.
    */
-  #collect(): void {
-    if (this.#isCollecting) {
+  #scheduleBatch(): void {
+    if (this.#isBatchScheduled) {
       return
     }
 
-    this.#isCollecting = true
+    this.#isBatchScheduled = true
     void Promise.allSettled(this.#sealing).then(() => {
-      this.#isCollecting = false
+      this.#isBatchScheduled = false
       this.#runner.dispatch({ kind: 'endOfTurn' })
     })
   }
@@ -277,8 +271,8 @@ export class RoomConnection implements Relay {
 }
 
 function blockedError(retryAfterMs: number): WaypostError {
-  const until =
-    retryAfterMs === 0 ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
+  const isPermanent = retryAfterMs === 0
+  const until = isPermanent ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
   const hint = 'An administrator of the edge can lift the ban.'
   return new WaypostError('not-allowed', `the edge blocks this peer${until}`, {
     retryAfterMs,

@@ -34,8 +34,9 @@ import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
-import type { FramesClient, RoomFrames } from './room-frames.ts'
-import { senderName, sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
+import type { FramesClient, SealedFrames } from './room-frames.ts'
+import { endpointKey, parseConnectionId } from './endpoint-key.ts'
+import { sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
@@ -87,9 +88,9 @@ export class FormerRooms {
   }
 }
 
-export class RoomDelivery {
+export class MessageDelivery {
   readonly #connection: RoomConnection
-  readonly #frames: RoomFrames
+  readonly #frames: SealedFrames
   readonly #client: FramesClient
   readonly #formerRooms: FormerRooms
   readonly #listener: DeliveryListener
@@ -106,14 +107,14 @@ export class RoomDelivery {
   #seals = new AbortController()
   /** Set while we are leaving, and wait for the outbox to become idle. */
   #onIdle: (() => void) | undefined
-  /** What we stored for our next stay in the room when we stopped receiving. */
+  /** What we stored for our next join of this room when we stopped receiving. */
   #stored: FormerRoom | undefined
   #lastToken = 0
   #hasEnded = false
 
   constructor(
     connection: RoomConnection,
-    frames: RoomFrames,
+    frames: SealedFrames,
     client: FramesClient,
     formerRooms: FormerRooms,
     listener: DeliveryListener,
@@ -151,7 +152,7 @@ export class RoomDelivery {
 
   /** Stops expecting messages from the member. */
   forget(member: Endpoint, isBlocked: boolean): void {
-    this.#inbox.dispatch({ kind: 'removed', sender: senderName(member), isBlocked })
+    this.#inbox.dispatch({ kind: 'removed', sender: endpointKey(member), isBlocked })
   }
 
   setBlocked(member: string, isBlocked: boolean): void {
@@ -194,7 +195,7 @@ export class RoomDelivery {
    * stays in order relative to our room-wide messages.
    */
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
-    const { token, stream, sending } = this.#begin(options)
+    const { token, stream, sending } = this.#beginSend(options)
     if (to !== undefined) {
       this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
       return sending
@@ -202,7 +203,7 @@ export class RoomDelivery {
 
     this.#dispatch({ kind: 'sendAll', token, stream, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
-      this.#take(token)?.reject(error)
+      this.#takePending(token)?.reject(error)
       this.#dispatch({ kind: 'cancel', token })
     })
 
@@ -214,7 +215,7 @@ export class RoomDelivery {
     return this.#track(sendOverLink(this.#client.links, to, 'replies', data, options))
   }
 
-  #begin(options: TimedOptions) {
+  #beginSend(options: TimedOptions) {
     const token = ++this.#lastToken
     const sending = new Promise<Via>((resolve, reject) =>
       this.#pending.set(token, { options, resolve, reject }),
@@ -223,7 +224,7 @@ export class RoomDelivery {
     return { token, stream: PRIORITIES.indexOf(options.priority ?? 'normal'), sending }
   }
 
-  #take(token: number): PendingSend | undefined {
+  #takePending(token: number): PendingSend | undefined {
     const pending = this.#pending.get(token)
     this.#pending.delete(token)
     return pending
@@ -231,7 +232,7 @@ export class RoomDelivery {
 
   /** Makes `flush` wait for the send. */
   #track<Result>(sending: Promise<Result>): Promise<Result> {
-    const finished = () => void this.#unfinished.delete(sending)
+    const finished = () => this.#unfinished.delete(sending)
     this.#unfinished.add(sending)
     sending.then(finished, finished)
 
@@ -261,7 +262,7 @@ export class RoomDelivery {
       case 'append':
         return this.#frames.append(effect.append, effect.frame)
       case 'settled':
-        return this.#settle(this.#take(effect.token), effect.outcome)
+        return this.#settle(this.#takePending(effect.token), effect.outcome)
     }
   }
 
@@ -272,6 +273,7 @@ export class RoomDelivery {
     const plaintext = encodeLogged({ ...request, presence })
 
     await this.#client.links.settings.shaper?.broadcastTurn(plaintext.length)
+
     const content = { kind: 'reliable', stream, counter: number, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
@@ -284,17 +286,16 @@ export class RoomDelivery {
 
     // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any
     // member confirms the message.
-    const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
-    const options = (!isRoomWide && pending?.options) || {
-      priority: PRIORITIES[stream] ?? 'normal',
-      // A copy must not expire while its caller is still waiting.
-      timeoutMs: Math.max(
-        this.#client.links.settings.messageTtlMs,
-        pending?.options.timeoutMs ?? 0,
-      ),
-    }
+    const pending = isRoomWide ? this.#pending.get(token) : this.#takePending(token)
+    const ownOptions = isRoomWide ? undefined : pending?.options
 
-    const sending = sendOverLink(this.#client.links, member, 'control', bytes, options)
+    // A copy must not expire while its caller is still waiting.
+    const { links } = this.#client
+    const options = ownOptions ?? {
+      priority: PRIORITIES[stream] ?? 'normal',
+      timeoutMs: Math.max(links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
+    }
+    const sending = sendOverLink(links, member, 'control', bytes, options)
 
     const settled = (outcome: LinkOutcome) =>
       this.#dispatch({ kind: 'linkSettled', message, outcome })
@@ -313,7 +314,7 @@ export class RoomDelivery {
           pending.error = error
         }
 
-        settled(linkOutcome(error))
+        settled(toLinkOutcome(error))
 
         if (!isRoomWide) {
           pending?.reject(error)
@@ -329,22 +330,16 @@ export class RoomDelivery {
       case 'empty':
         return pending?.resolve(pending.via ?? 'relay')
 
-      case 'queue-full':
-        return pending?.reject(
-          new WaypostError(
-            'queue-full',
-            `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`,
-          ),
-        )
+      case 'queue-full': {
+        const problem = `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`
+        return pending?.reject(new WaypostError('queue-full', problem))
+      }
 
-      case 'unreachable':
-        return pending?.reject(
-          pending.error ??
-            new WaypostError(
-              'peer-unreachable',
-              'we lost the peers in the room before any of them confirmed the message; it may still arrive',
-            ),
-        )
+      case 'unreachable': {
+        const problem =
+          'we lost the peers in the room before any of them confirmed the message; it may still arrive'
+        return pending?.reject(pending.error ?? new WaypostError('peer-unreachable', problem))
+      }
     }
   }
 
@@ -361,7 +356,7 @@ export class RoomDelivery {
       return this.#client.dropped('malformed')
     }
 
-    const sender = senderName(message.endpoint)
+    const sender = endpointKey(message.endpoint)
     this.#inbox.dispatch({ kind: 'linkMessage', sender, position, message })
   }
 
@@ -371,11 +366,11 @@ export class RoomDelivery {
       return this.#client.dropped('malformed')
     }
 
-    const message = logged.data && this.#read(from, logged.data)
+    const message = logged.data && this.#readChannelMessage(from, logged.data)
     const position = { kind: 'roomWide', stream, number, isFirst: false } as const
     this.#inbox.dispatch({
       kind: 'frame',
-      sender: senderName(from),
+      sender: endpointKey(from),
       stream,
       number,
       previous: logged.previous,
@@ -386,20 +381,20 @@ export class RoomDelivery {
   }
 
   receiveUnreliable(from: Endpoint, { counter, plaintext }: FrameContent): void {
-    const message = this.#read(from, plaintext)
+    const message = this.#readChannelMessage(from, plaintext)
     if (message !== undefined) {
-      this.#inbox.dispatch({ kind: 'unreliable', sender: senderName(from), counter, message })
+      this.#inbox.dispatch({ kind: 'unreliable', sender: endpointKey(from), counter, message })
     }
   }
 
   skipUnreadable(from: Endpoint, { stream, counter: number }: FrameLabel, isForUs: boolean): void {
     if (isStream(stream)) {
-      const sender = senderName(from)
+      const sender = endpointKey(from)
       this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number, isForUs })
     }
   }
 
-  #read(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
+  #readChannelMessage(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
     const message = readMessage(from, bytes, 'relay', UNACKNOWLEDGED)
     if (message?.kind === 'message' && message.room === this.#connection.name) {
       return message
@@ -418,15 +413,15 @@ export class RoomDelivery {
       case 'overtaken':
         return reject(this.#client, effect.message, 'unwanted')
       case 'missed':
-        return this.#listener.missed(effect.sender.slice(0, effect.sender.indexOf(' ')))
+        return this.#listener.missed(parseConnectionId(effect.sender))
     }
   }
 
   // ---- closing ----------------------------------------------------------------------------------
 
   /**
-   * Gives the log what members have not acknowledged yet. Resolves when every pending send has
-   * either been delivered or failed.
+   * Appends the messages that members have not acknowledged yet to the room's log. Resolves when
+   * every pending send has either been delivered or failed.
    */
   async flush(): Promise<void> {
     await new Promise<void>((resolve) => {
@@ -454,7 +449,7 @@ export class RoomDelivery {
     this.#onIdle?.()
 
     if (this.#stored !== undefined) {
-      // Our next stay need not repeat what has been confirmed since we began to leave.
+      // Our next join need not repeat what has been confirmed since we began to leave.
       this.#stored.handover = this.#outboxMachine.handOver()
     }
 
@@ -466,7 +461,7 @@ export class RoomDelivery {
   }
 }
 
-function linkOutcome({ code, cause }: WaypostError): LinkOutcome {
+function toLinkOutcome({ code, cause }: WaypostError): LinkOutcome {
   if (cause === 'not-in-room') {
     return 'absent'
   }

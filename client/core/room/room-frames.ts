@@ -3,7 +3,6 @@
 // log, unreliable broadcasts, and the presence in the roster.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type {
@@ -12,24 +11,21 @@ import type {
   FrameLabel,
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
-import type { ClientParts } from '../client-parts.ts'
-import type { Links } from '../link/links.ts'
+import type { ClientServices } from './room-keys-interface.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { RoomConnection } from './room-connection.ts'
-import { RoomKeys } from './room-keys.ts'
+import { DeferredKeySession } from './room-keys.ts'
 
-export interface FramesClient {
-  readonly parts: ClientParts
-  readonly links: Links
+export interface FramesClient extends ClientServices {
   /**
    * The latest number of this client's presence updates and unreliable frames. It keeps growing
    * across joins, because members may remember an earlier one.
    */
   updateCounter: number
-  dropped(reason: DropReason): void
 }
 
 export interface FramesListener {
+  /** The members that may hold the room key. */
   readonly holders: WeakSet<KnownMember>
   opened(sender: KnownMember, frame: FrameContent): void
   /** A frame of the log has a valid signature, but we have no key for it. */
@@ -41,19 +37,19 @@ export interface FramesListener {
   resealPresence(): void
 }
 
-interface Opening {
+interface FramesInProgress {
   /** A count, because a chain of promises would keep every frame that follows a stuck one. */
   frames: number
   readonly finished: PromiseWithResolvers<void>
 }
 
-export class RoomFrames {
-  readonly keys: RoomKeys
+export class SealedFrames {
+  readonly keys: DeferredKeySession
   readonly #connection: RoomConnection
   readonly #client: FramesClient
   readonly #listener: FramesListener
   /** The senders whose frames from the log are being opened. */
-  readonly #opening = new Map<string, Opening>()
+  readonly #opening = new Map<string, FramesInProgress>()
   /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
   readonly #appends = new Map<number, number>()
   #lastToken = 0
@@ -67,7 +63,7 @@ export class RoomFrames {
     this.#connection = connection
     this.#client = client
     this.#listener = listener
-    this.keys = new RoomKeys(client, active.membership, {
+    this.keys = new DeferredKeySession(client, active.membership, {
       append: (frame) => {
         this.#recordToken = this.#append(frame)
       },
@@ -145,22 +141,31 @@ export class RoomFrames {
 
     if (result.outcome === 'dropped') {
       this.#client.dropped(result.reason)
+
+      // No later frame may come that would reveal the loss.
       if (kind === 'reliable' && result.reason === 'too-much-held') {
-        // No later frame may come that would reveal the loss.
         this.#listener.gap()
       }
-    } else if (result.kind !== kind) {
-      this.#client.dropped('malformed')
-    } else if (result.outcome === 'opened') {
-      this.#listener.opened(sender, result)
-    } else if (kind === 'reliable') {
-      this.#listener.unreadable(sender, result, result.outcome === 'key-unavailable')
-    } else if (
-      kind === 'presence' &&
-      sender.metadata === frame &&
-      this.#listener.holders.has(sender)
-    ) {
-      // The member was unreachable for longer than one fetch of its key lasts.
+
+      return
+    }
+
+    if (result.kind !== kind) {
+      return this.#client.dropped('malformed')
+    }
+
+    if (result.outcome === 'opened') {
+      return this.#listener.opened(sender, result)
+    }
+
+    if (kind === 'reliable') {
+      const isForUs = result.outcome === 'key-unavailable'
+      return this.#listener.unreadable(sender, result, isForUs)
+    }
+
+    // The member was unreachable for longer than one fetch of its key lasts, so we try again.
+    const isCurrentPresence = kind === 'presence' && sender.metadata === frame
+    if (isCurrentPresence && this.#listener.holders.has(sender)) {
       void this.open(kind, sender, frame)
     }
   }

@@ -1,24 +1,26 @@
-// The types that room-keys.ts shares with key-session.ts and with their callers.
+// The types that a room's key session (key-session.ts) shares with its callers.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 
-export interface RoomKeysOwner {
+/** What the parts of a room need from their client. */
+export interface ClientServices {
   readonly parts: ClientParts
   readonly links: Links
   dropped(reason: DropReason): void
 }
 
-/** Our own stay in a room. In a room with a password, it is completed before we connect. */
+/** How we present ourselves in a room. A password's proof and key are added before we connect. */
 export interface Membership {
   readonly name: string
   credentials: Uint8Array
   passwordKey?: Uint8Array
 }
 
-export interface RoomKeysPort {
+/** How a key session writes to its room. */
+export interface KeySessionPort {
   /** Appends an epoch record to the log. Report its position with `recordAppended`. */
   append(frame: Uint8Array): void
   /** Appends a frame whose confirmation nobody waits for. */

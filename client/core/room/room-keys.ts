@@ -1,6 +1,6 @@
-// A room's key, with which room-wide messages and presence are sealed and opened. The work is done
-// in key-session.ts, which can start only when we have entered the room. Calls that come earlier
-// are queued, and keep their order.
+// Stands in for a room's `KeySession`, which seals and opens room-wide messages and presence. That
+// session can start only when we have entered the room. Calls that come earlier are queued here,
+// and keep their order.
 
 import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
@@ -12,15 +12,15 @@ import type {
   KeyMember,
   Membership,
   Placement,
-  RoomKeysOwner,
-  RoomKeysPort,
+  ClientServices,
+  KeySessionPort,
   SealOptions,
 } from './room-keys-interface.ts'
 
-export class RoomKeys {
-  readonly #owner: RoomKeysOwner
+export class DeferredKeySession {
+  readonly #owner: ClientServices
   readonly #membership: Membership
-  readonly #port: RoomKeysPort
+  readonly #port: KeySessionPort
   #session: KeySession | undefined
   /** Each call receives undefined if the room has closed before the session could start. */
   #queued: ((session: KeySession | undefined) => void)[] = []
@@ -28,7 +28,7 @@ export class RoomKeys {
   #isClosed = false
 
   /** `membership` is first read when we have entered the room. */
-  constructor(owner: RoomKeysOwner, membership: Membership, port: RoomKeysPort) {
+  constructor(owner: ClientServices, membership: Membership, port: KeySessionPort) {
     this.#owner = owner
     this.#membership = membership
     this.#port = port
@@ -39,7 +39,7 @@ export class RoomKeys {
    * becomes a holder of the key, so the application must be told about it.
    */
   update(member: KeyMember): void {
-    const placement = this.#placementOf(member, member.attendance === 'present')
+    const placement = this.#toPlacement(member, member.attendance === 'present')
     this.#run((session) => session?.update(member, placement))
   }
 
@@ -50,7 +50,7 @@ export class RoomKeys {
     if (!isGuest(member)) {
       this.#run((session) => session?.left(member, isRevoked, atMs))
     } else if (isRevoked) {
-      this.outsiderRevoked() // It may still hold the key from an earlier stay.
+      this.outsiderRevoked() // It may still hold the key from an earlier join.
     }
   }
 
@@ -61,7 +61,7 @@ export class RoomKeys {
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
   entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
     const atMs = nowMs()
-    const placement = this.#placementOf(self, true)
+    const placement = this.#toPlacement(self, true)
     this.#run((session) => session?.entered(placement, continuity, atMs))
 
     if (!this.#isStarting) {
@@ -127,7 +127,7 @@ export class RoomKeys {
     this.#runQueued()
   }
 
-  #placementOf(
+  #toPlacement(
     member: Pick<KeyMember, 'address' | 'joinPosition'>,
     isReachable: boolean,
   ): Placement {
@@ -135,8 +135,10 @@ export class RoomKeys {
     return { address, joinPosition, log: this.#port.logId(), isReachable }
   }
 
+  /** Runs the call now, or queues it behind the others that wait for the session. */
   #run(call: (session: KeySession | undefined) => void): void {
-    if (this.#isClosed || (this.#session !== undefined && this.#queued.length === 0)) {
+    const isReady = this.#session !== undefined && this.#queued.length === 0
+    if (this.#isClosed || isReady) {
       call(this.#session)
     } else {
       this.#queued.push(call)

@@ -8,7 +8,7 @@ import { isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-export class RoomRoles {
+export class SelfAndHost {
   /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
   host: RoomHost
   readonly #connection: RoomConnection
@@ -27,9 +27,10 @@ export class RoomRoles {
   self(presence: Fields): RoomSelf<Fields> {
     const { id, connectionId } = this.#identity
     const { userId, claims } = this.#connection.machine.roster.access.get(connectionId) ?? {}
-    const known = this.#self
-    if (known?.presence === presence && known.userId === userId && known.claims === claims) {
-      return known
+
+    const last = this.#self
+    if (last?.presence === presence && last.userId === userId && last.claims === claims) {
+      return last
     }
 
     this.#self = { id, connectionId, userId, claims: claims as RoomSelf['claims'], presence }

@@ -1,4 +1,6 @@
-// Connects a room's delivery to its key and its log.
+// Creates the two halves of a room's message path, and connects them. `SealedFrames` encrypts and
+// decrypts what passes through the edge, and `MessageDelivery` puts messages in order. In between,
+// each decrypted frame is decoded here, and waits until its sender is a member.
 
 import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -9,8 +11,8 @@ import { oncePer } from '../base/once-per.ts'
 import { type Arrival, reject, tryDecodeCbor } from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { ActiveRoom } from './active-room.ts'
-import { type DeliveryListener, FormerRooms, RoomDelivery } from './room-delivery.ts'
-import { type FramesClient, RoomFrames } from './room-frames.ts'
+import { type DeliveryListener, FormerRooms, MessageDelivery } from './room-delivery.ts'
+import { type FramesClient, SealedFrames } from './room-frames.ts'
 
 export interface TrafficListener extends DeliveryListener {
   /** The members that may hold the room key. */
@@ -22,19 +24,15 @@ export interface TrafficListener extends DeliveryListener {
   resealPresence(): void
 }
 
-export interface RoomTraffic {
-  readonly delivery: RoomDelivery
-  readonly frames: RoomFrames
-}
 
-const formerRoomsOf = oncePer((_: FramesClient) => new FormerRooms())
+const getFormerRooms = oncePer((_: FramesClient) => new FormerRooms())
 
 export function openTraffic(
   active: ActiveRoom,
   client: FramesClient,
   listener: TrafficListener,
-): RoomTraffic {
-  const frames = new RoomFrames(active, client, {
+): { delivery: MessageDelivery; frames: SealedFrames } {
+  const frames = new SealedFrames(active, client, {
     holders: listener.holders,
     opened: receiveFrame,
     unreadable: (sender, label, isForUs) =>
@@ -48,8 +46,8 @@ export function openTraffic(
   })
 
   const { connection } = active
-  const former = formerRoomsOf(client)
-  const delivery: RoomDelivery = new RoomDelivery(connection, frames, client, former, listener)
+  const former = getFormerRooms(client)
+  const delivery: MessageDelivery = new MessageDelivery(connection, frames, client, former, listener)
 
   return { delivery, frames }
 
@@ -71,6 +69,7 @@ export function openTraffic(
       return client.dropped('malformed')
     }
 
+    // A member's first message also carries its presence.
     const introduction = logged.presence && decodeMessage(logged.presence)
     if (introduction?.kind === 'presence') {
       listener.presence(from, introduction.version, introduction.presence)

@@ -1,8 +1,8 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
 // a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
-// of messages and the room key to room-traffic.ts. The roster is the table of
-// members. The view adds what the application has seen of each, and keeps that after a leave until
-// the member's last messages have arrived.
+// of messages and the room key to room-traffic.ts. The roster lists the members. The view adds what
+// the application has seen of each, and keeps that after a leave until the member's last messages
+// have arrived.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
@@ -34,6 +34,7 @@ import type {
   PeerState,
   Room,
   RoomEvents,
+  RoomHost,
   To,
   Via,
 } from '../api.ts'
@@ -56,15 +57,28 @@ import { distinctRecipients } from '../channels/recipients.ts'
 import type { ClientFeatures, Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
-import type { RoomDelivery } from './room-delivery.ts'
-import type { FramesClient, RoomFrames } from './room-frames.ts'
-import { RoomRoles } from './room-roles.ts'
+import type { MessageDelivery } from './room-delivery.ts'
+import type { FramesClient, SealedFrames } from './room-frames.ts'
+import { SelfAndHost } from './room-roles.ts'
 import { openTraffic } from './room-traffic.ts'
 
 /**
  * Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call.
  */
 const MEDIA_METADATA_BYTES_MAX = 3_000
+
+const ROOM_EVENTS = [
+  'join',
+  'leave',
+  'update',
+  'presence',
+  'host',
+  'missed',
+  'media',
+  'mediaBlocked',
+  'server',
+  'unapproved',
+] as const
 
 export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined
@@ -73,7 +87,7 @@ export interface ViewServices extends FramesClient {
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
-interface Member {
+interface TrackedMember {
   readonly endpoint: KnownMember
   /**
    * The snapshot that the application sees. Each change creates a new object, so that React detects
@@ -89,14 +103,14 @@ interface Member {
 
 export class RoomView implements ChannelOwner, ApplicationView {
   readonly room: string
-  readonly delivery: RoomDelivery
-  readonly frames: RoomFrames
+  readonly delivery: MessageDelivery
+  readonly frames: SealedFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: ViewServices
-  readonly #roles: RoomRoles
+  readonly #roles: SelfAndHost
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -104,16 +118,18 @@ export class RoomView implements ChannelOwner, ApplicationView {
   )
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
-  readonly #members = new Map<string, Member>()
+  readonly #members = new Map<string, TrackedMember>()
   #peers: readonly Peer<Fields>[] | undefined
   #unapproved: Room['unapproved'] = []
   readonly #listUnapprovedSoon = oncePerMicrotask(() => this.#listUnapproved())
   readonly shared: Shared<RoomEvents<Fields>>
   readonly channels = new Channels<Peer<Fields>>(this)
   #presence: Fields = {}
-  #version = 0
+  #presenceVersion = 0
+  /** Set by a feature that keeps certain endpoints out of the room. */
   #isBanned: ((endpoint: Endpoint) => boolean) | undefined
-  #hasMissedUnknownSender = false
+  /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
+  #hasUnreportedGap = false
   /**
    * The handles are told after the members have been updated, so their state can briefly lag behind
    * this one.
@@ -125,17 +141,17 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#active = active
     this.#client = client
 
-    // The event waits until the list of peers reflects whatever has caused the change.
-    this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
-      queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
+    this.#roles = new SelfAndHost(active.connection, client.parts.identity, (host) =>
+      this.#announceHost(host),
     )
+
     const traffic = openTraffic(active, client, {
       holders: this.#holders,
       admit: (arrival) => this.admit(arrival),
       presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
       resealPresence: () => this.#dispatch({ kind: 'republish' }),
       deliver: (message) => this.#deliver(message),
-      missed: (member) => this.#missed(member),
+      missed: (member) => this.#reportMissed(member),
       encodePresence: () => this.#encodePresence(),
     })
 
@@ -145,22 +161,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
 
-    const events = [
-      'join',
-      'leave',
-      'update',
-      'presence',
-      'host',
-      'missed',
-      'media',
-      'mediaBlocked',
-      'server',
-      'unapproved',
-    ] as const
-
-    this.shared = new Shared<RoomEvents<Fields>>(`the room '${this.room}'`, events, () =>
-      this.close(),
-    )
+    const title = `the room '${this.room}'`
+    this.shared = new Shared<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
   }
 
   /** Resolves when the members that were here before us are listed, or have had their chance. */
@@ -172,17 +174,21 @@ export class RoomView implements ChannelOwner, ApplicationView {
   open(): Room<Fields> {
     const view = this
     const handle = new OpenHandle(this.shared)
-    handle.onListener = () => this.#hasMissedUnknownSender && this.#missed()
+    handle.onListener = () => {
+      if (this.#hasUnreportedGap) {
+        this.#reportMissed()
+      }
+    }
 
     const none: never[] = []
     const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
       name: this.room,
       get peers() {
-        view.#peers ??= view.#listed(false)
+        view.#peers ??= view.#listPeers().filter((peer) => !isServerUser(peer))
         return handle.signal.aborted ? none : view.#peers
       },
       get servers() {
-        return view.#listed(true)
+        return view.#listPeers().filter(isServerUser)
       },
       get unapproved() {
         return handle.signal.aborted ? none : view.#unapproved
@@ -204,25 +210,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
-        this.#client.requireFeature('calls', 'addMedia')
-        checkOptions('addMedia', options, ['to', 'metadata'])
-
-        const metadata = encodeCbor([options.metadata], 'metadata')
-        if (metadata.length > MEDIA_METADATA_BYTES_MAX) {
-          throw new RangeError(
-            `addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`,
-          )
-        }
-
-        if (typeof RTCPeerConnection !== 'function') {
-          throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
-        }
-
-        const recipients = options.to === undefined ? undefined : distinctRecipients(options.to)
-        const { extensions } = this.#client.features ?? {}
-        const sharing = extensions?.addMedia?.(room, stream, recipients, metadata)
-
-        return handle.own(() => void sharing?.then((end) => end()))
+        return handle.own(this.#addMedia(room, stream, options))
       },
     })
 
@@ -238,10 +226,35 @@ export class RoomView implements ChannelOwner, ApplicationView {
     return Object.assign(room, { on: checkedOn })
   }
 
-  #listed(areServers: boolean): Peer<Fields>[] {
-    return [...this.#members.values()]
-      .filter(({ isListed, peer }) => isListed && isServerUser(peer) === areServers)
-      .map(({ peer }) => peer)
+  /** Returns a function that stops sharing the stream. */
+  #addMedia(
+    room: Room<Fields>,
+    stream: MediaStream,
+    options: NonNullable<Parameters<Room['addMedia']>[1]>,
+  ): () => void {
+    this.#client.requireFeature('calls', 'addMedia')
+    checkOptions('addMedia', options, ['to', 'metadata'])
+
+    const metadata = encodeCbor([options.metadata], 'metadata')
+    if (metadata.length > MEDIA_METADATA_BYTES_MAX) {
+      throw new RangeError(`addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`)
+    }
+
+    if (typeof RTCPeerConnection !== 'function') {
+      throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
+    }
+
+    const recipients = options.to === undefined ? undefined : distinctRecipients(options.to)
+    const sharing = this.#client.features?.extensions.addMedia?.(room, stream, recipients, metadata)
+
+    return () => {
+      void sharing?.then((stop) => stop())
+    }
+  }
+
+  /** Returns the people and the servers whose `join` has been announced. */
+  #listPeers(): Peer<Fields>[] {
+    return [...this.#members.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
   }
 
   #listUnapproved(): void {
@@ -255,7 +268,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
   }
 
-  /** Other members skip the list, so that joining a large room does not take quadratic time. */
+  /** Rebuilds the list only if it can have changed, or joining would take quadratic time. */
   #noteIfUnapproved({ access }: KnownMember): void {
     if (access?.isImpostor || this.#unapproved.length > 0) {
       this.#listUnapprovedSoon()
@@ -302,7 +315,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
     })
 
-    this.#readRoster(endpoint)
+    this.#readRosterPresence(endpoint)
     this.#client.features?.membersChanged()
   }
 
@@ -345,7 +358,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.linkChanged(endpoint.connectionId)
   }
 
-  heard({ connectionId: member }: KnownMember): void {
+  receivedRelayed({ connectionId: member }: KnownMember): void {
     if (this.#machine.isAwaited(member)) {
       this.#dispatch({ kind: 'heard', member })
     }
@@ -361,7 +374,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   described(endpoint: KnownMember): void {
     this.#refresh(endpoint.connectionId)
-    this.#readRoster(endpoint)
+    this.#readRosterPresence(endpoint)
   }
 
   /**
@@ -382,18 +395,18 @@ export class RoomView implements ChannelOwner, ApplicationView {
     const { peer, access, endpoint } = known
     const hasSameAccess =
       access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
-    if (!hasSameAccess || peer.via !== this.#viaOf(member)) {
+    if (!hasSameAccess || peer.via !== this.#findVia(member)) {
       this.#dispatch({ kind: 'detailsChanged', member })
     }
   }
 
   #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
     const { connectionId } = endpoint
-    const via = this.#viaOf(connectionId)
+    const via = this.#findVia(connectionId)
     return { ...contactOf(endpoint), connectionId, state, presence, via }
   }
 
-  #viaOf(connectionId: string): Via | undefined {
+  #findVia(connectionId: string): Via | undefined {
     const link = this.#client.links.all.get(connectionId)
     // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
     // unreachable in that case.
@@ -412,7 +425,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** A member without a socket can still be reached directly, or through another member. */
   #isReachable(endpoint: KnownMember): boolean {
     const link = this.#client.links.to(endpoint)
-    const isLinked = link !== undefined && (link.isDirectAlive || !!link.confirmedCircuit)
+    const isLinked = link !== undefined && (link.isDirectAlive || Boolean(link.confirmedCircuit))
     return endpoint.attendance === 'present' || isLinked
   }
 
@@ -463,7 +476,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.#version, this.#presence)
+        void this.frames.publishPresence(this.#presenceVersion, this.#presence)
         return
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
@@ -475,8 +488,12 @@ export class RoomView implements ChannelOwner, ApplicationView {
         return
       case 'dropUnreliable':
         return this.dropped('rate-limited')
+      default:
+        return this.#performForMember(effect)
     }
+  }
 
+  #performForMember(effect: Extract<MembershipEffect<Arrival>, { member: string }>): void {
     const member = this.#members.get(effect.member)
     if (member === undefined) {
       return // A listener has closed the room.
@@ -506,7 +523,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
       case 'silenced':
         return this.#afterFrames(member, () =>
-          this.delivery.forget(endpoint, !!this.#isHidden(endpoint)),
+          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
 
       case 'forgotten':
@@ -517,13 +534,22 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
   }
 
+  /** The event waits until the list of peers reflects whatever has caused the change. */
+  #announceHost(host: RoomHost): void {
+    queueMicrotask(() => {
+      if (this.#roles.host === host) {
+        this.shared.emit('host', host)
+      }
+    })
+  }
+
   #announce(change: 'join' | 'update' | 'leave', peer: Peer<Fields>): void {
     this.#peers = undefined
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member, next: () => void): void {
+  #afterFrames(member: TrackedMember, next: () => void): void {
     const { connectionId } = member.endpoint
     this.frames.afterFrames(connectionId, () => {
       if (this.#members.get(connectionId) === member) {
@@ -536,14 +562,17 @@ export class RoomView implements ChannelOwner, ApplicationView {
     return this.#members.has(connectionId) && this.#machine.has(connectionId)
   }
 
-  #missed(connectionId?: string): void {
+  #reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
       // This can happen before `join()` resolves, so the event is deferred until the application
       // adds a listener.
-      this.#hasMissedUnknownSender = ![...this.shared.handles].some(({ listeners }) =>
-        listeners.has('missed'),
-      )
-      this.#state !== 'closed' && this.shared.emit('missed', undefined)
+      const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
+      this.#hasUnreportedGap = !hasListener
+
+      if (this.#state !== 'closed') {
+        this.shared.emit('missed', undefined)
+      }
+
       return
     }
 
@@ -572,11 +601,11 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   /** Unlike a blocked member, an excluded one does not get the room's key. */
-  #isExcluded(endpoint: Endpoint): boolean | undefined {
-    return endpoint.access?.isImpostor || this.#isBanned?.(endpoint)
+  #isExcluded(endpoint: Endpoint): boolean {
+    return Boolean(endpoint.access?.isImpostor || this.#isBanned?.(endpoint))
   }
 
-  #isHidden(endpoint: Endpoint): boolean | undefined {
+  #isHidden(endpoint: Endpoint): boolean {
     return this.#client.links.blocked.has(endpoint.id) || this.#isExcluded(endpoint)
   }
 
@@ -590,7 +619,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   #setPresence(changes: Fields): void {
     this.#presence = mergePresence(this.#presence, changes)
-    this.#version = ++this.#client.updateCounter
+    this.#presenceVersion = ++this.#client.updateCounter
   }
 
   get #otherSenders(): number {
@@ -598,7 +627,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   #encodePresence(): Uint8Array {
-    const update = { kind: 'presence', version: this.#version, presence: this.#presence } as const
+    const update = { kind: 'presence', version: this.#presenceVersion, presence: this.#presence } as const
     return encodeMessage(this.room, update)
   }
 
@@ -611,7 +640,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     // Presence is sent ahead of all other messages, so that peers already have our presence when
     // our first message arrives.
     const known = this.#members.get(member)
-    const settled = (isDelivered: boolean) => () => {
+    const settle = (isDelivered: boolean) => {
       if (this.#members.get(member) === known) {
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
@@ -619,11 +648,11 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     this.delivery
       .sendUnordered(bytes, { priority: 'critical' }, member)
-      .then(settled(true), settled(false))
+      .then(() => settle(true), () => settle(false))
   }
 
   /** Reads the presence that a member has published in its roster entry. */
-  #readRoster(endpoint: KnownMember): void {
+  #readRosterPresence(endpoint: KnownMember): void {
     const { metadata } = endpoint
     if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
       void this.frames.open('presence', endpoint, metadata)
@@ -691,7 +720,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
       this.#active.connection.dispatch({ kind: 'suspected' })
     }
 
-    if (isStranger || (state === 'arriving' && arrival.followsJoin)) {
+    const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin
+    if (isStranger || waitsForJoinEvent) {
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
     } else if (known?.endpoint.id === id) {
       arrival.proceed(known)
@@ -728,7 +758,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
     if (position?.kind === 'roomWide') {
-      this.#missed(endpoint.connectionId)
+      this.#reportMissed(endpoint.connectionId)
     }
   }
 
@@ -744,24 +774,11 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    if (this.#state === 'closed') {
-      throw this.shared.closedError()
-    }
-
-    const { links } = this.#client
-    links.messageAtMs = nowMs()
+    this.#checkOpen()
+    this.#client.links.messageAtMs = nowMs()
 
     if (options.reliable === false) {
-      const endpoints = to === undefined ? this.everyone : this.#endpointsOf(to)
-      if (to === undefined) {
-        this.#dispatch({ kind: 'unreliable', data: bytes, otherSenders: this.#otherSenders })
-      } else {
-        for (const { connectionId } of endpoints) {
-          this.#sendDatagram(connectionId, bytes)
-        }
-      }
-
-      return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
+      return this.#sendUnreliable(bytes, to)
     }
 
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
@@ -769,16 +786,33 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return this.delivery.send(bytes, limits)
     }
 
-    const method = options.isUnordered ? 'sendUnordered' : 'send'
 
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
-    const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
+    const sending = this.#findEndpoints(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
-      return this.delivery[method](bytes, limits, member)
+      return options.isUnordered
+        ? this.delivery.sendUnordered(bytes, limits, member)
+        : this.delivery.send(bytes, limits, member)
     })
 
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+  }
+
+  /** Returns the route to the first recipient. */
+  #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
+    const endpoints = to === undefined ? this.everyone : this.#findEndpoints(to)
+
+    if (to === undefined) {
+      this.#dispatch({ kind: 'unreliable', data: bytes, otherSenders: this.#otherSenders })
+    } else {
+      for (const { connectionId } of endpoints) {
+        this.#sendDatagram(connectionId, bytes)
+      }
+    }
+
+    const firstLink = this.#client.links.all.get(endpoints[0]?.connectionId ?? '')
+    return firstLink?.via ?? 'relay'
   }
 
   #sendDatagram(connectionId: string, bytes: Uint8Array): void {
@@ -798,9 +832,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   audience(): readonly Endpoint[] | undefined {
-    if (this.#state === 'closed') {
-      throw this.shared.closedError()
-    }
+    this.#checkOpen()
 
     const { everyone } = this
     return everyone.length > 0 || this.#state === 'connected' ? everyone : undefined
@@ -813,15 +845,14 @@ export class RoomView implements ChannelOwner, ApplicationView {
         ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
         : -1
 
-    return this.#endpointsOf(to).reduce((best, endpoint) =>
+    return this.#findEndpoints(to).reduce((best, endpoint) =>
       rank(endpoint) > rank(best) ? endpoint : best,
     )
   }
 
-  #endpointsOf(to: To): readonly KnownMember[] {
-    if (this.#state === 'closed') {
-      throw this.shared.closedError()
-    }
+  /** Returns the members that `to` names. Throws if there are none. */
+  #findEndpoints(to: To): readonly KnownMember[] {
+    this.#checkOpen()
 
     const { id, userId, connectionId } = addressOf(to)
     const named = this.#members.get(connectionId ?? '')?.endpoint
@@ -829,8 +860,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return [named]
     }
 
-    const found =
-      connectionId === undefined ? this.everyone.filter((endpoint) => belongsTo(endpoint, to)) : []
+    // A named endpoint that has left is not replaced by another one of the same peer.
+    const candidates = connectionId === undefined ? this.everyone : []
+    const found = candidates.filter((endpoint) => belongsTo(endpoint, to))
     if (found.length > 0) {
       return found
     }
@@ -864,6 +896,12 @@ export class RoomView implements ChannelOwner, ApplicationView {
     const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
+  }
+
+  #checkOpen(): void {
+    if (this.#state === 'closed') {
+      throw this.shared.closedError()
+    }
   }
 
   #stop(error: WaypostError): void {

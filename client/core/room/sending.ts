@@ -1,10 +1,9 @@
-// Helpers for room-delivery.ts: sending over a link, deadlines, and the names of senders.
+// Sends a room's message over a link, and limits how long a send may take.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
-import type { Endpoint } from '../base/types.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -18,10 +17,12 @@ export function sendOverLink(
   bytes: Uint8Array,
   options: LinkSendOptions,
 ): Promise<Via> {
-  return (
-    links.all.get(member)?.send(lane, bytes, options) ??
-    Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
-  )
+  const link = links.all.get(member)
+  if (link === undefined) {
+    return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
+  }
+
+  return link.send(lane, bytes, options)
 }
 
 /** Calls `giveUp` when a send times out or is aborted. Returns a function that cancels this. */
@@ -44,10 +45,4 @@ export function setSendDeadline(
   })
 }
 
-/**
- * The inbox knows a sender by both of its ids, because a malicious edge can give a connection id to
- * another peer.
- */
-export function senderName({ connectionId, id }: Endpoint): string {
-  return `${connectionId} ${id}`
-}
+

@@ -159,39 +159,23 @@ export class LinkStreams {
       case 'acknowledged':
         return this.#open.get(effect.stream)?.acknowledged()
       case 'failed':
-        return this.#open.get(effect.stream)?.failed(effect.half, this.#errorOf(effect.failure))
+        return this.#open.get(effect.stream)?.failed(effect.half, this.#toError(effect.failure))
     }
   }
 
-  #errorOf(failure: Failure): WaypostError {
+  #toError(failure: Failure): WaypostError {
     switch (failure.why) {
       case 'reset':
-      case 'stop': {
-        const { why, code } = failure
-        if (code === TIMED_OUT) {
-          return new WaypostError(
-            'timeout',
-            'the peer gave up, because the transfer made no progress',
-            {
-              hint: 'The peer can allow more time with `timeoutMs`.',
-            },
-          )
-        }
+        return abortedByPeerError('the peer reset the stream', failure.code)
 
-        return resetError(
-          why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
-          {
-            cause: code,
-          },
-        )
+      case 'stop':
+        return abortedByPeerError('the peer stopped reading', failure.code)
+
+      case 'refused': {
+        const { reason } = failure
+        const code = reason === 'not-allowed' ? 'not-allowed' : 'declined'
+        return new WaypostError(code, REFUSALS[reason], { cause: reason })
       }
-
-      case 'refused':
-        return new WaypostError(
-          failure.reason === 'not-allowed' ? 'not-allowed' : 'declined',
-          REFUSALS[failure.reason],
-          { cause: failure.reason },
-        )
 
       case 'over-window':
         return resetError('the peer exceeded the window of the stream')
@@ -208,6 +192,16 @@ export class LinkStreams {
         )
     }
   }
+}
+
+function abortedByPeerError(problem: string, code: number): WaypostError {
+  if (code !== TIMED_OUT) {
+    return resetError(problem, { cause: code })
+  }
+
+  return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
+    hint: 'The peer can allow more time with `timeoutMs`.',
+  })
 }
 
 const REFUSALS: Record<StreamRefusal, string> = {

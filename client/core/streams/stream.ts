@@ -17,61 +17,7 @@ import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
-
-const SMALL_BYTES = 1_024
-const SHARED_BYTES = 4_096
-
-/**
- * Received bytes that have not been read. Small pieces share a buffer, so that a stream of single
- * bytes does not allocate thousands of buffers.
- */
-class ByteQueue {
-  readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
-  /** The buffer that small pieces are currently appended to, and the number of bytes used. */
-  #growing: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
-
-  get empty(): boolean {
-    return this.#pieces.length === 0 && this.#growing === undefined
-  }
-
-  push(bytes: Uint8Array<ArrayBuffer>): void {
-    if (bytes.length > SMALL_BYTES) {
-      this.#flushLast()
-      this.#pieces.push(bytes)
-      return
-    }
-
-    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) {
-      this.#flushLast()
-    }
-
-    this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
-    this.#growing.buffer.set(bytes, this.#growing.length)
-    this.#growing.length += bytes.length
-  }
-
-  shift(): Uint8Array<ArrayBuffer> | undefined {
-    if (this.#pieces.length === 0) {
-      this.#flushLast()
-    }
-
-    return this.#pieces.shift()
-  }
-
-  clear(): void {
-    this.#pieces.clear()
-    this.#growing = undefined
-  }
-
-  #flushLast(): void {
-    if (this.#growing === undefined) {
-      return
-    }
-
-    this.#pieces.push(this.#growing.buffer.slice(0, this.#growing.length))
-    this.#growing = undefined
-  }
-}
+import { ByteQueue } from './byte-queue.ts'
 
 /**
  * Maximum number of written bytes in the queue. The queue holds two messages, so the second is
@@ -140,16 +86,17 @@ export class PeerStream implements WaypostStream {
   /** True if the writer never changes an array that it has written, so none has to be copied. */
   ownsChunks = false
   #timeoutMs: number | undefined
-  /** Removes the abort listener, because a signal may outlive many streams. */
-  #unlisten: (() => void) | undefined
+  /** The listener must be removed, because a signal may outlive many streams. */
+  #removeAbortListener: (() => void) | undefined
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
   /** True while a reader waits for data. */
   #isReading = false
-  #reader!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
-  #writer!: WritableStreamDefaultController
+  #readController!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
+  #writeController!: WritableStreamDefaultController
   /** A write that is waiting for buffer space, or a close that is waiting for confirmation. */
   #waiting: PromiseWithResolvers<void> | undefined
+  /** `ended` means that all data has arrived, and `over` that it has been read or cancelled. */
   #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
   #error: WaypostError | undefined
@@ -164,10 +111,10 @@ export class PeerStream implements WaypostStream {
     this.readable = new ReadableStream<Uint8Array<ArrayBuffer>>(
       {
         start: (controller) => {
-          this.#reader = controller
+          this.#readController = controller
         },
         pull: () => this.#pull(),
-        cancel: (reason) => this.#cancel(codeOf(reason)),
+        cancel: (reason) => this.#cancel(toResetCode(reason)),
       },
       // Do not read ahead. The flow control window is the buffer, and it reopens only as the
       // application reads.
@@ -177,11 +124,11 @@ export class PeerStream implements WaypostStream {
     this.writable = new WritableStream<Uint8Array>(
       {
         start: (controller) => {
-          this.#writer = controller
+          this.#writeController = controller
         },
         write: (chunk) => this.#write(chunk),
         close: () => this.#close(),
-        abort: (reason) => this.#abort(codeOf(reason)),
+        abort: (reason) => this.#abort(toResetCode(reason)),
       },
       { highWaterMark: WRITE_AHEAD_BYTES, size: (chunk?: Uint8Array) => chunk?.byteLength ?? 0 },
     )
@@ -218,11 +165,10 @@ export class PeerStream implements WaypostStream {
       return
     }
 
-    const abort = () =>
-      this.#discard(
-        new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason }),
-        0,
-      )
+    const abort = () => {
+      const error = new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason })
+      this.#discard(error, 0)
+    }
 
     if (signal.aborted) {
       return abort()
@@ -233,7 +179,7 @@ export class PeerStream implements WaypostStream {
     }
 
     signal.addEventListener('abort', abort)
-    this.#unlisten = () => signal.removeEventListener('abort', abort)
+    this.#removeAbortListener = () => signal.removeEventListener('abort', abort)
   }
 
   /**
@@ -286,7 +232,7 @@ export class PeerStream implements WaypostStream {
   }
 
   reset(code = 0): void {
-    if (!isCode(code)) {
+    if (!isResetCode(code)) {
       throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
     }
 
@@ -315,6 +261,8 @@ export class PeerStream implements WaypostStream {
 
     this.breakOff(error, code)
   }
+
+  // ---- events of the streams machine ------------------------------------------------------------
 
   accepted(): void {
     this.#isAccepted = true
@@ -366,17 +314,19 @@ export class PeerStream implements WaypostStream {
       this.#accepting?.reject(error)
       this.#waiting?.reject(error)
       this.#waiting = undefined
-      this.#writer.error(error)
+      this.#writeController.error(error)
     }
 
     if (half !== 'sending' && this.#receiving === 'open') {
       this.#receiving = 'failed'
       this.#received.clear()
-      this.#reader.error(error)
+      this.#readController.error(error)
     }
 
     this.#endIfOver()
   }
+
+  // ---- reading ----------------------------------------------------------------------------------
 
   #pull(): void {
     const bytes = this.#received.shift()
@@ -392,17 +342,17 @@ export class PeerStream implements WaypostStream {
   #enqueue(bytes: Uint8Array<ArrayBuffer>): void {
     this.#isReading = false
     const { length } = bytes // Read the length first, because the reader may transfer the buffer.
-    this.#reader.enqueue(bytes)
+    this.#readController.enqueue(bytes)
     this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
   }
 
   #closeIfRead(): void {
-    if (this.#receiving !== 'ended' || !this.#received.empty) {
+    if (this.#receiving !== 'ended' || !this.#received.isEmpty) {
       return
     }
 
     this.#receiving = 'over'
-    this.#reader.close()
+    this.#readController.close()
   }
 
   #cancel(code: number): void {
@@ -412,25 +362,31 @@ export class PeerStream implements WaypostStream {
     this.#endIfOver()
   }
 
+  // ---- writing ----------------------------------------------------------------------------------
+
   #write(chunk: unknown): Promise<void> | undefined {
-    const bytes = bytesOf(chunk)
+    const bytes = toBytes(chunk)
     const turn = bytes.length === 0 ? undefined : this.#port.turn(this.share, bytes.length)
     return turn === undefined ? this.#writeNow(bytes) : this.#writeInTurns(bytes, turn)
   }
 
-  async #writeInTurns(bytes: Uint8Array, first: Promise<number>): Promise<void> {
-    let turn: Promise<number> | undefined = first
-    for (let at = 0; at < bytes.length; ) {
-      const part = bytes.subarray(at, at + ((await turn) ?? bytes.length))
+  /** Writes the bytes in the portions that the traffic shaper grants. */
+  async #writeInTurns(bytes: Uint8Array, firstTurn: Promise<number>): Promise<void> {
+    let turn: Promise<number> | undefined = firstTurn
+    let offset = 0
+
+    while (offset < bytes.length) {
+      const grantedBytes: number = (await turn) ?? bytes.length
       if (this.#sending === 'over') {
         throw this.#error
       }
 
+      const part = bytes.subarray(offset, offset + grantedBytes)
       await this.#writeNow(part)
-      at += part.length
+      offset += part.length
 
-      if (at < bytes.length) {
-        turn = this.#port.turn(this.share, bytes.length - at)
+      if (offset < bytes.length) {
+        turn = this.#port.turn(this.share, bytes.length - offset)
       }
     }
   }
@@ -483,13 +439,13 @@ export class PeerStream implements WaypostStream {
       return
     }
 
-    this.#unlisten?.()
+    this.#removeAbortListener?.()
     this.#port.over(this)
   }
 }
 
 /** Returns a plain Uint8Array, because `slice` of Node's Buffer does not copy. */
-function bytesOf(chunk: unknown): Uint8Array {
+function toBytes(chunk: unknown): Uint8Array {
   if (chunk instanceof ArrayBuffer) {
     return new Uint8Array(chunk)
   }
@@ -505,10 +461,10 @@ function bytesOf(chunk: unknown): Uint8Array {
  * Converts the reason for an abort or cancel into a reset code. The reason can be any value, but
  * only numbers can be sent to the peer.
  */
-function codeOf(reason: unknown): number {
-  return isCode(reason) ? reason : 0
+function toResetCode(reason: unknown): number {
+  return isResetCode(reason) ? reason : 0
 }
 
-function isCode(value: unknown): value is number {
+function isResetCode(value: unknown): value is number {
   return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= CODE_MAX
 }

@@ -11,6 +11,8 @@ export const DECLINED = 1
 /** Files are hashed, and stored while they are incomplete, in parts of this size. */
 export const PART_BYTES = 4 * 1_024 * 1_024
 
+const SHA256_HEX = /^[0-9a-f]{64}$/
+
 export interface FileOffer {
   readonly name: string
   readonly type: string
@@ -32,7 +34,7 @@ export function parseOffer(value: unknown): FileOffer {
   const offer = (value ?? {}) as FileOffer
   const { name, type, size, hash, call } = offer
   const hasTypes = [name, type, hash].every((text) => typeof text === 'string')
-  if (!hasTypes || !/^[0-9a-f]{64}$/.test(hash) || !isOffset(size) || !isOffset(call)) {
+  if (!hasTypes || !SHA256_HEX.test(hash) || !isOffset(size) || !isOffset(call)) {
     throw new RangeError('the header does not describe a file')
   }
 

@@ -21,8 +21,15 @@ const STORED_PARTS_MAX = 512
 const KEEP_MS = 7 * 24 * 3_600_000
 const INDEX = 'files/index/'
 
-/** `label` holds the name and type under which the user accepted the file. */
-type IndexEntry = [writtenAtMs: number, storedMax: number, stored: number, label: string]
+interface IndexEntry {
+  readonly writtenAtMs: number
+  /** How many parts of this file may be stored. */
+  readonly storedMax: number
+  /** How many parts are stored. */
+  readonly stored: number
+  /** The name and type under which the user accepted the file. */
+  readonly label: string
+}
 
 export interface FileStorage {
   readonly storage: Storage
@@ -54,14 +61,14 @@ export class PartialFile {
    * another name or type do not count.
    */
   async storedBytes(): Promise<number> {
-    const [, , stored = 0, label] = await this.#entry()
-    return label === this.#label ? stored * PART_BYTES : 0
+    const entry = await this.#readEntry()
+    return entry?.label === this.#label ? entry.stored * PART_BYTES : 0
   }
 
   /** Loads the stored parts, and resolves to their size. */
   async load(): Promise<number> {
     while (this.#parts.length < this.#storedMax) {
-      const key = `files/${this.#id}/${this.#parts.length}`
+      const key = partKey(this.#id, this.#parts.length)
       const part = await this.#store?.storage.get(key).catch(this.#store.onFailure)
       if (part === undefined) {
         break
@@ -75,6 +82,7 @@ export class PartialFile {
 
   async append(bytes: Uint8Array): Promise<void> {
     this.#buffer ??= new Uint8Array(Math.min(PART_BYTES, this.#size))
+
     const fits = bytes.subarray(0, PART_BYTES - this.#filled)
     this.#buffer.set(fits, this.#filled)
     this.#filled += fits.length
@@ -91,32 +99,28 @@ export class PartialFile {
       this.#buffer = undefined
     }
 
-    const number = this.#parts.push(new Blob([part])) - 1
+    const index = this.#parts.length
+    this.#parts.push(new Blob([part]))
     await this.#writing
 
-    if (number < this.#storedMax) {
-      this.#writing =
-        this.#store && this.#write(this.#store.storage, number, part).catch(this.#store.onFailure)
+    if (this.#store !== undefined && index < this.#storedMax) {
+      this.#writing = this.#write(this.#store.storage, index, part).catch(this.#store.onFailure)
     }
 
     return this.append(bytes.subarray(fits.length))
   }
 
   async finish(name: string, type: string): Promise<File> {
-    const file = new File([...this.#parts, this.#buffer?.subarray(0, this.#filled) ?? ''], name, {
-      type,
-    })
+    const lastPart = this.#buffer?.subarray(0, this.#filled) ?? ''
+    const file = new File([...this.#parts, lastPart], name, { type })
 
     // A browser that has no room for a Blob says so only when the Blob is read.
-    await file
-      .slice(-1)
-      .arrayBuffer()
-      .catch((cause: unknown) => {
-        const hint = 'Use `file.stream()` for files that do not fit into memory.'
-        throw new WaypostError('storage-failed', 'this device has no room for the file', {
-          cause,
-          hint,
-        })
+    const lastByte = file.slice(-1)
+    await lastByte.arrayBuffer().catch((cause: unknown) => {
+      const problem = 'this device has no room for the file'
+      const hint = 'Use `file.stream()` for files that do not fit into memory.'
+      throw new WaypostError('storage-failed', problem, { cause, hint })
+    })
       })
 
     await this.#writing
@@ -127,53 +131,73 @@ export class PartialFile {
     return file
   }
 
-  async #entry(): Promise<Partial<IndexEntry>> {
-    const entry = await this.#store?.storage.get(INDEX + this.#id).catch(this.#store.onFailure)
-    return entry === undefined ? [] : (tryDecodeCbor(entry) as IndexEntry)
+  async #readEntry(): Promise<IndexEntry | undefined> {
+    const bytes = await this.#store?.storage.get(INDEX + this.#id).catch(this.#store.onFailure)
+    return bytes && decodeEntry(bytes)
   }
 
   /**
    * Stores a part, and then enforces the limits. They count stored parts rather than announced
    * sizes, and so cover concurrent downloads.
    */
-  async #write(storage: Storage, number: number, part: Uint8Array): Promise<void> {
-    const [, , stored = 0] = await this.#entry()
-    if (number > stored) {
+  async #write(storage: Storage, index: number, part: Uint8Array): Promise<void> {
+    const previous = await this.#readEntry()
+    const stored = previous?.stored ?? 0
+    if (index > stored) {
       // The earlier parts have been deleted, so this one would be useless.
       return
     }
 
-    const entry = encodeCbor(
-      [wallClockMs(), this.#storedMax, Math.max(stored, number + 1), this.#label],
-      'index',
-    )
+    const entry = encodeEntry({
+      writtenAtMs: wallClockMs(),
+      storedMax: this.#storedMax,
+      stored: Math.max(stored, index + 1),
+      label: this.#label,
+    })
     await storage.commit(
       new Map([
-        [`files/${this.#id}/${number}`, part],
+        [partKey(this.#id, index), part],
         [INDEX + this.#id, entry],
       ]),
     )
 
-    const files = (await storage.list(INDEX)).map(
-      ([key, value]) =>
-        [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, ...IndexEntry],
-    )
-    let total = 0
+    await deleteOldFiles(storage)
+  }
+}
 
-    for (const [id, atMs, storedMax, parts] of files.sort((a, b) => b[1] - a[1])) {
-      total += parts
-      if (total > STORED_PARTS_MAX || wallClockMs() > atMs + KEEP_MS) {
-        await storage.commit(removal(id, storedMax))
-      }
+/** Keeps the most recently written files that fit into the limit and have not expired. */
+async function deleteOldFiles(storage: Storage): Promise<void> {
+  const entries = await storage.list(INDEX)
+  const newestFirst = entries
+    .map(([key, bytes]) => ({ id: key.slice(INDEX.length), ...decodeEntry(bytes) }))
+    .sort((a, b) => b.writtenAtMs - a.writtenAtMs)
+
+  let totalParts = 0
+  for (const { id, writtenAtMs, storedMax, stored } of newestFirst) {
+    totalParts += stored
+    if (totalParts > STORED_PARTS_MAX || wallClockMs() > writtenAtMs + KEEP_MS) {
+      await storage.commit(removal(id, storedMax))
     }
   }
 }
 
+function encodeEntry({ writtenAtMs, storedMax, stored, label }: IndexEntry): Uint8Array {
+  return encodeCbor([writtenAtMs, storedMax, stored, label], 'index')
+}
+
+function decodeEntry(bytes: Uint8Array): IndexEntry {
+  const [writtenAtMs, storedMax, stored, label] = tryDecodeCbor(bytes)
+  return { writtenAtMs, storedMax, stored, label } as IndexEntry
+}
+
+function partKey(id: string, index: number): string {
+  return `files/${id}/${index}`
+}
+
+/** Returns the changes that delete a file's parts and its index entry. */
 function removal(id: string, parts: number): Map<string, undefined> {
-  const keys = [
-    INDEX + id,
-    ...Array.from({ length: parts }, (_, number) => `files/${id}/${number}`),
-  ]
+  const partKeys = Array.from({ length: parts }, (_, index) => partKey(id, index))
+  const keys = [INDEX + id, ...partKeys]
 
   return new Map(keys.map((key) => [key, undefined]))
 }

@@ -39,7 +39,7 @@ export function explainReset(error: unknown, role: 'sender' | 'receiver'): unkno
  * good, and with `timeout` when the transfer stalls. `role` is the peer's. An explicit `timeoutMs`
  * is strict: it also counts outages.
  */
-export function patiently<Result>(
+export function waitForStep<Result>(
   step: Promise<Result>,
   stream: () => PeerStream,
   role: 'sender' | 'receiver',

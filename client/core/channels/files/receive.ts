@@ -15,7 +15,7 @@ import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { abortedError, type FilePart } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, parseOffer } from './offer.ts'
 import { type FileStorage, PartialFile } from './partial-file.ts'
-import { explainReset, patiently } from './patience.ts'
+import { explainReset, waitForStep } from './patience.ts'
 
 /**
  * How many finished downloads are remembered, in case an outage kept our confirmation from reaching
@@ -46,10 +46,12 @@ export class Downloads {
 
     const resume = () => {
       stream.accept()
-      if (this.#active.has(key)) {
-        this.#active.get(key)?.resume(stream)
+
+      const download = this.#active.get(key)
+      if (download !== undefined) {
+        download.resume(stream)
       } else if (this.#finished.has(key)) {
-        answer(stream, offer.size)
+        sendOffset(stream, offer.size)
       } else {
         stream.reset()
       }
@@ -78,6 +80,7 @@ export class Downloads {
   ): Promise<IncomingFile> {
     const { name, type, size, metadata } = offer
     const partial = new PartialFile(this.#storage, id, offer)
+
     let isAccepted = false
     const claim = (what: string, options: Transfer, ...more: string[]) => {
       checkOptions(what, options, ['timeoutMs', 'signal', 'onProgress', ...more])
@@ -120,8 +123,10 @@ export class Downloads {
       accept: async (options = {}) => {
         claim('file.accept', options)
 
-        const source = start(options, await partial.load())
-        for (let bytes = await source.read(); bytes; bytes = await source.read()) {
+        const offset = await partial.load()
+        const download = start(options, offset)
+
+        for (let bytes = await download.read(); bytes; bytes = await download.read()) {
           await partial.append(bytes)
         }
 
@@ -144,7 +149,7 @@ class Download {
    * A stream with which the sender has resumed. It is answered when the current one has no read in
    * progress, so the offset is exact.
    */
-  #next: PeerStream | undefined
+  #nextStream: PeerStream | undefined
   /** Ends the wait for the next stream. */
   #wake: (() => void) | undefined
   /** Set when we have given up, or may no longer wait for another stream. */
@@ -178,7 +183,7 @@ class Download {
     if (options.signal?.aborted) {
       this.#abort()
     } else {
-      answer(stream, offset)
+      sendOffset(stream, offset)
     }
   }
 
@@ -203,8 +208,8 @@ class Download {
   async read(): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const size = this.#size
     try {
-      const { done, value } = await patiently(
-        this.#readAny(),
+      const { done, value } = await waitForStep(
+        this.#readAcrossStreams(),
         () => this.#stream,
         'sender',
         this.#options.timeoutMs,
@@ -212,11 +217,10 @@ class Download {
 
       this.#received += value?.length ?? 0
 
-      if (done ? this.#received < size : this.#received > size) {
-        throw new WaypostError(
-          'unverified',
-          `the file does not have the ${size} bytes that its sender announced`,
-        )
+      const hasWrongSize = done ? this.#received < size : this.#received > size
+      if (hasWrongSize) {
+        const problem = `the file does not have the ${size} bytes that its sender announced`
+        throw new WaypostError('unverified', problem)
       }
 
       this.#options.onProgress?.(done ? 1 : this.#received / size)
@@ -233,8 +237,8 @@ class Download {
   }
 
   resume(stream: PeerStream): void {
-    this.#next?.reset()
-    this.#next = stream
+    this.#nextStream?.reset()
+    this.#nextStream = stream
     this.#stream.reset()
     this.#wake?.()
   }
@@ -248,29 +252,32 @@ class Download {
     this.#wake?.()
   }
 
-  async #readAny(): Promise<ReadableStreamReadResult<Uint8Array<ArrayBuffer>>> {
+  /** Reads from the current stream. If that has been lost, waits for the sender to resume. */
+  async #readAcrossStreams(): Promise<ReadableStreamReadResult<Uint8Array<ArrayBuffer>>> {
     for (;;) {
       try {
         return await this.#reader.read()
       } catch (error) {
-        if (this.#next === undefined && (error as WaypostError).code !== 'peer-unreachable') {
+        const isOutage = (error as WaypostError).code === 'peer-unreachable'
+        if (this.#nextStream === undefined && !isOutage) {
           throw error
         }
       }
 
-      if (this.#next === undefined && this.#error === undefined) {
+      if (this.#nextStream === undefined && this.#error === undefined) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve
         })
       }
 
-      if (this.#next === undefined || this.#error !== undefined) {
+      if (this.#nextStream === undefined || this.#error !== undefined) {
         throw this.#error
       }
 
-      ;[this.#stream, this.#next] = [this.#next, undefined]
+      this.#stream = this.#nextStream
+      this.#nextStream = undefined
       this.#reader = this.#stream.readable.getReader()
-      answer(this.#stream, this.#received)
+      sendOffset(this.#stream, this.#received)
     }
   }
 
@@ -281,13 +288,13 @@ class Download {
 
     this.close(error as WaypostError)
     this.#stream.reset()
-    this.#next?.reset()
+    this.#nextStream?.reset()
     this.#end(false)
   }
 
   #end(isComplete: boolean): void {
-    if (isComplete && this.#next !== undefined) {
-      answer(this.#next, this.#size)
+    if (isComplete && this.#nextStream !== undefined) {
+      sendOffset(this.#nextStream, this.#size)
     }
 
     this.#options.signal?.removeEventListener('abort', this.#abort)
@@ -295,7 +302,8 @@ class Download {
   }
 }
 
-function answer(stream: PeerStream, offset: number): void {
+/** Accepts an offer, and asks for the file's contents from this offset on. */
+function sendOffset(stream: PeerStream, offset: number): void {
   const writer = stream.writable.getWriter()
   // If the answer cannot be sent, the readable fails too, and its error reports the cause.
   Promise.all([writer.write(encodeCbor([offset], 'offset')), writer.close()]).catch(() => {})

@@ -21,9 +21,9 @@ import { openSuite } from '../../identity/identity.ts'
 import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { isList, sendToEach } from '../recipients.ts'
-import { begin, checkSignal, endpointOf, type Owner } from '../transfers.ts'
+import { openWithHeader, checkSignal, findRecipient, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
-import { explainReset, leftError, patiently, stalledError } from './patience.ts'
+import { explainReset, leftError, waitForStep, stalledError } from './patience.ts'
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024
@@ -45,11 +45,14 @@ const OPTIONS = [
   'onResult',
 ]
 
-let calls = 0
+/** These errors concern the whole call, and not just one of its recipients. */
+const FATAL_CODES = ['aborted', 'closed', 'too-large']
+
+let lastCallNumber = 0
 
 /** What the uploads of one call share. */
-interface Call {
-  readonly owner: Owner
+interface SendFileCall {
+  readonly owner: TransferOwner
   readonly channel: string
   readonly file: Blob
   readonly offer: Omit<FileOffer, 'isResumed'>
@@ -66,7 +69,7 @@ interface Call {
  * resolves with a result for each peer.
  */
 export async function sendFile(
-  owner: Owner,
+  owner: TransferOwner,
   channel: string,
   file: Blob,
   options: RoomFileOptions & { readonly to?: To | readonly To[] } = {},
@@ -80,7 +83,7 @@ export async function sendFile(
 
   const { to } = options
   if (to === undefined) {
-    const endpoints = wholeRoom(owner)
+    const endpoints = listEveryone(owner)
     owner.checkRight(endpoints[0])
     const upload = await prepareUploads(owner, channel, file, options)
     return Promise.all(endpoints.map(upload))
@@ -89,7 +92,7 @@ export async function sendFile(
   // The file is hashed once, and only if a recipient can be reached.
   const prepare = lazy(() => prepareUploads(owner, channel, file, options))
   const sendTo = async (recipient: To) => {
-    const endpoint = endpointOf(owner, recipient)
+    const endpoint = findRecipient(owner, recipient)
     owner.checkRight(endpoint)
 
     const upload = await prepare()
@@ -103,7 +106,7 @@ export async function sendFile(
   return undefined
 }
 
-function wholeRoom(owner: Owner): readonly Endpoint[] {
+function listEveryone(owner: TransferOwner): readonly Endpoint[] {
   if (owner.audience === undefined) {
     throw new TypeError('sendFile: `to` is missing; name a peer')
   }
@@ -121,28 +124,33 @@ function wholeRoom(owner: Owner): readonly Endpoint[] {
 
 /** Hashes the file, and resolves to a function that uploads it to an endpoint. */
 async function prepareUploads(
-  owner: Owner,
+  owner: TransferOwner,
   channel: string,
   file: Blob,
   options: RoomFileOptions,
 ): Promise<(endpoint: Endpoint) => Promise<FileResult>> {
   const { metadata, signal, onProgress, onResult } = options
   const { name = 'file', type, size } = file as File
-  const offer = { name, type, size, metadata, call: ++calls, hash: await hashOf(file, signal) }
-  const call: Call = { owner, channel, file, offer, options, known: new Set() }
+
+  const callNumber = ++lastCallNumber
+  const hash = await hashFile(file, signal)
+  const offer = { name, type, size, metadata, call: callNumber, hash }
+  const call: SendFileCall = { owner, channel, file, offer, options, known: new Set() }
 
   /** The progress of each recipient that has accepted the file and has not failed. */
   const fractions = new Map<Endpoint, number>()
+
   return async (endpoint: Endpoint): Promise<FileResult> => {
+    const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
     const upload = new Upload(call, endpoint, (fraction) => {
       fractions.set(endpoint, fraction)
-      onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
+      onProgress?.(average([...fractions.values()]))
     })
-    const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
+
     const error = await upload.run().catch((error: unknown) => {
       fractions.delete(endpoint)
 
-      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code)) {
+      if (!(error instanceof WaypostError) || FATAL_CODES.includes(error.code)) {
         throw error
       }
 
@@ -155,14 +163,19 @@ async function prepareUploads(
   }
 }
 
+function average(values: readonly number[]): number {
+  return values.reduce((sum, value) => sum + value, 0) / values.length
+}
+
+/** Sends the file to one recipient, over as many streams as that takes. */
 class Upload {
-  readonly #call: Call
+  readonly #call: SendFileCall
   readonly #onProgress: (fraction: number) => void
   #endpoint: Endpoint
   #stream!: PeerStream
   #progressAtMs = 0
 
-  constructor(call: Call, endpoint: Endpoint, onProgress: (fraction: number) => void) {
+  constructor(call: SendFileCall, endpoint: Endpoint, onProgress: (fraction: number) => void) {
     this.#call = call
     this.#endpoint = endpoint
     this.#onProgress = onProgress
@@ -170,7 +183,8 @@ class Upload {
 
   async run(): Promise<undefined> {
     const { owner, options } = this.#call
-    let offset = await this.#offer(endpointOf(owner, this.#endpoint), false, options.timeoutMs)
+    const endpoint = findRecipient(owner, this.#endpoint)
+    let offset = await this.#offer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
 
     for (;;) {
       try {
@@ -189,15 +203,17 @@ class Upload {
   /** Resolves to the offset from which the endpoint wants the file. */
   async #offer(
     endpoint: Endpoint,
-    isResumed: boolean,
-    timeoutMs: number | undefined,
+    { isResumed, timeoutMs }: { isResumed: boolean; timeoutMs: number | undefined },
   ): Promise<number> {
     const { owner, channel, offer, options, known } = this.#call
     const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
-    const stream = await begin(owner, endpoint, [channel, { ...offer, isResumed }], limits)
+    const header = [channel, { ...offer, isResumed }]
+
+    const stream = await openWithHeader(owner, endpoint, header, limits)
     stream.hasWriteTimeout = false
     stream.ownsChunks = true
 
+    // The endpoints that exist at the time of the first offer are other tabs, not reloaded pages.
     if (this.#stream === undefined) {
       for (const { connectionId } of stream.remote.siblings()) {
         known.add(connectionId)
@@ -207,7 +223,7 @@ class Upload {
     try {
       const answer = readOffset(stream, offer.size)
       const offset = await (isResumed
-        ? patiently(answer, () => stream, 'receiver', timeoutMs)
+        ? waitForStep(answer, () => stream, 'receiver', timeoutMs)
         : stream.watch(answer, 'the receiver did not answer the offer of the file'))
       this.#endpoint = endpoint
       this.#stream = stream
@@ -231,13 +247,14 @@ class Upload {
     const { file, options } = this.#call
     const writer = this.#stream.writable.getWriter()
     const wait = (step: Promise<unknown>) =>
-      patiently(step, () => this.#stream, 'receiver', options.timeoutMs)
+      waitForStep(step, () => this.#stream, 'receiver', options.timeoutMs)
 
-    for (let at = offset; at < file.size; at += PART_BYTES) {
-      const part = await readPart(file, at)
+    for (let position = offset; position < file.size; position += PART_BYTES) {
+      const part = await readPart(file, position)
+
       for (let start = 0; start < part.length; start += WRITE_BYTES) {
         this.#progressAtMs = nowMs()
-        this.#onProgress((at + start) / file.size)
+        this.#onProgress((position + start) / file.size)
         await wait(writer.write(part.subarray(start, start + WRITE_BYTES)))
       }
     }
@@ -255,19 +272,18 @@ class Upload {
   async #resume(): Promise<number> {
     const { options, known } = this.#call
     const { remote } = this.#stream
+    const isReloadedPage = (other: Endpoint) =>
+      !known.has(other.connectionId) && this.#isInRoom(other)
 
-    for (let goneMs = 0, refusals = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
+    let refusals = 0
+    for (let goneMs = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
 
-      const remainingMs = options.timeoutMs && this.#progressAtMs + options.timeoutMs - nowMs()
-      if (remainingMs !== undefined && remainingMs <= 0) {
-        throw stalledError(options.timeoutMs as number)
-      }
-
+      const remainingMs = this.#checkTimeout()
       goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
+
       const isBack = this.#isInRoom(this.#endpoint)
-      const isNew = (other: Endpoint) => !known.has(other.connectionId) && this.#isInRoom(other)
-      const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isNew)
+      const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isReloadedPage)
       if (endpoint === undefined) {
         continue
       }
@@ -275,7 +291,7 @@ class Upload {
       known.add(endpoint.connectionId)
 
       try {
-        return await this.#offer(endpoint, isBack, remainingMs)
+        return await this.#offer(endpoint, { isResumed: isBack, timeoutMs: remainingMs })
       } catch (error) {
         const { code, cause } = error as WaypostError
 
@@ -284,11 +300,11 @@ class Upload {
           continue
         }
 
-        if (
-          code !== 'peer-unreachable' &&
-          (cause !== 'not-a-member' || ++refusals > REFUSALS_MAX)
-        ) {
-          throw error
+        if (code !== 'peer-unreachable') {
+          refusals += 1
+          if (cause !== 'not-a-member' || refusals > REFUSALS_MAX) {
+            throw error
+          }
         }
 
         if (!isBack) {
@@ -298,6 +314,21 @@ class Upload {
     }
 
     throw leftError('receiver')
+  }
+
+  /** Returns what is left of the caller's timeout, if it has set one. Throws if nothing is. */
+  #checkTimeout(): number | undefined {
+    const { timeoutMs } = this.#call.options
+    if (timeoutMs === undefined) {
+      return undefined
+    }
+
+    const remainingMs = this.#progressAtMs + timeoutMs - nowMs()
+    if (remainingMs <= 0) {
+      throw stalledError(timeoutMs)
+    }
+
+    return remainingMs
   }
 
   /** Throws if the room or the client is closed. */
@@ -319,13 +350,13 @@ class Upload {
  * already failed.
  */
 function giveUp(stream: PeerStream, error: unknown): void {
-  stream.breakOff(error as WaypostError, (error as WaypostError).code === 'timeout' ? TIMED_OUT : 0)
+  const failure = error as WaypostError
+  stream.breakOff(failure, failure.code === 'timeout' ? TIMED_OUT : 0)
 }
 
 async function readOffset(stream: PeerStream, size: number): Promise<number> {
-  const [offset] = tryDecodeCbor(
-    (await readStream(stream.readable, ANSWER_BYTES_MAX)) ?? new Uint8Array(),
-  )
+  const answer = await readStream(stream.readable, ANSWER_BYTES_MAX)
+  const [offset] = tryDecodeCbor(answer ?? new Uint8Array())
   if (isOffset(offset, size)) {
     return offset
   }
@@ -337,15 +368,16 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
  * Hashes the whole file, because a name, a size and a date do not prove that two files are the
  * same. WebCrypto cannot hash a stream.
  */
-async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<string> {
-  const { sha256 } = (await openSuite()).hash
+async function hashFile(file: Blob, signal: AbortSignal | undefined): Promise<string> {
+  const suite = await openSuite()
+  const { sha256 } = suite.hash
   const hashes: Uint8Array[] = []
 
   // The offer waits for this, so each part is read while the one before it is being hashed.
   let hashing: Promise<unknown> | undefined
-  for (let at = 0; at < file.size; at += PART_BYTES) {
+  for (let position = 0; position < file.size; position += PART_BYTES) {
     checkSignal(signal)
-    const [part] = await Promise.all([readPart(file, at), hashing])
+    const [part] = await Promise.all([readPart(file, position), hashing])
     hashing = sha256(part).then((hash) => hashes.push(hash))
   }
 
@@ -355,9 +387,9 @@ async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<stri
 }
 
 /** A file that has changed on disk can no longer be read, so its contents always match the hash. */
-async function readPart(file: Blob, at: number): Promise<Uint8Array<ArrayBuffer>> {
+async function readPart(file: Blob, position: number): Promise<Uint8Array<ArrayBuffer>> {
   try {
-    return new Uint8Array(await file.slice(at, at + PART_BYTES).arrayBuffer())
+    return new Uint8Array(await file.slice(position, position + PART_BYTES).arrayBuffer())
   } catch (cause) {
     const hint = 'It may have been changed or deleted. `cause` has the details.'
     throw new WaypostError('storage-failed', 'the file could not be read', { cause, hint })

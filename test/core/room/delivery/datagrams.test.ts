@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
-import { FormerRooms, RoomDelivery } from '../../../../client/core/room/room-delivery.ts'
+import { FormerRooms, MessageDelivery } from '../../../../client/core/room/room-delivery.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
 import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 
@@ -15,7 +15,7 @@ it('drops a datagram that claims a place in the order of reliable messages', () 
     dropped: (reason: string) => events.push(reason),
   }
   const listener = { deliver: () => events.push('delivered') }
-  const delivery = new RoomDelivery(
+  const delivery = new MessageDelivery(
     { name: 'lobby' } as never,
     {} as never,
     client as never,

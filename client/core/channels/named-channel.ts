@@ -1,0 +1,384 @@
+// The receiving side of one channel. It validates each message against the channel's schema, and
+// passes it to the listeners in order of arrival. Until there is a listener, messages are buffered.
+
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import {
+  type Cancel,
+  CHANNEL_NAME_LENGTH_MAX,
+  type ContentMessage,
+  encodeMessage,
+  MESSAGE_ID_BYTES,
+  type MessageFlags,
+  messageId,
+  type Reply as ReplyMessage,
+  type Request,
+  readSentAtMs,
+} from '../../../protocol/core/channels/messages.ts'
+import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type {
+  CallOptions,
+  ChannelEvents,
+  ChannelOptions,
+  Contact,
+  Receipt,
+  RoomChannel,
+  Schema,
+  SendOptions,
+  To,
+} from '../api.ts'
+import { wallClockMs } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
+import type { OpenHandle } from '../base/handles.ts'
+import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
+import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
+import { checkChoice, checkOptions } from '../base/options.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Handling } from '../link/peer-link.ts'
+import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
+import { isList, sendToEach } from './recipients.ts'
+import { reportDeclined } from './requests.ts'
+
+/** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
+const WAITING_OVERHEAD_BYTES = 512
+
+/** All calls wait for the same promise, so that messages stay in order while the code loads. */
+export const loadCompression = lazy(() => loadCode(() => import('./compression.ts')))
+
+export const loadStreams = (options?: LoadOptions) =>
+  loadCode(() => import('./streaming.ts'), options)
+
+export type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
+
+export type ReceivedContent<From> = ChannelMessage<From, ContentMessage>
+
+/** What one channel needs from the `Channels` that it belongs to. */
+interface ChannelPort<From> {
+  reply(message: ChannelMessage<From, Request>, results: readonly unknown[]): void
+  /** Reserves buffer space, or releases it if `bytes` is negative. False if there is none. */
+  reserve(from: From, bytes: number): boolean
+  /** The messages whose listeners have not finished yet. */
+  readonly busy: Set<Handling>
+  onListen(event: string): void
+  isClosed(): boolean
+  reject(message: ReceivedContent<From>, reason: Rejection): void
+}
+
+interface WaitingMessage<From> {
+  readonly message: ReceivedContent<From>
+  /**
+   * The schema that is validating the message, or has validated it. Null until validation begins.
+   */
+  schema: Schema<unknown> | undefined | null
+  /** The result of validation. Undefined while an asynchronous schema is still running. */
+  validation?: Validation | undefined
+  /**
+   * How many bytes the message counts against the buffer limits. Undefined until it has to wait for
+   * a listener.
+   */
+  cost?: number
+}
+
+export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'own'>
+
+export class NamedChannel<From> {
+  readonly api: RoomChannel<unknown, unknown, From>
+  #schema: Schema<unknown> | undefined
+  /**
+   * Once set, this stays set, because an uncompressed message could otherwise overtake one that is
+   * being compressed.
+   */
+  compresses: boolean | undefined
+  /** The open handles that have asked for the schema. */
+  readonly #schemaUsers = new Set<ChannelHandle>()
+  readonly #views = new WeakMap<ChannelHandle, NamedChannel<From>['api']>()
+  readonly #port: ChannelPort<From>
+  readonly listeners = new Listeners<ChannelEvents<unknown, unknown, From>>('channel', [
+    'message',
+    'stream',
+    'file',
+    'receipt',
+  ])
+  /** Undefined until the first stream or file arrives. See waiting-streams.ts. */
+  streams: { deliver(): void } | undefined
+  /**
+   * In order of arrival: messages that wait for a listener, for their schema, or for an earlier
+   * message.
+   */
+  readonly #waiting = new Set<WaitingMessage<From>>()
+  /**
+   * Waiting messages that have passed validation and still occupy their link's flow control window.
+   */
+  readonly #inWindow = new Set<WaitingMessage<From>>()
+  #isDelivering = false
+
+  constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
+    this.#port = port
+    this.api = {
+      ...calls,
+      on: (event, listener) => {
+        const remove = this.listeners.add(event, listener)
+        port.onListen(event)
+
+        // The site may be unreachable by the time a transfer begins. If this download fails, the
+        // transfer repeats it.
+        if (event === 'stream' || event === 'file') {
+          loadStreams().catch(() => {})
+        }
+
+        // Deliver in a microtask, because the caller of `on()` may not be ready until the call has
+        // returned.
+        queueMicrotask(() => {
+          this.streams?.deliver()
+          this.#deliverMessages()
+        })
+
+        return remove
+      },
+    }
+  }
+
+  /**
+   * A message is validated once for all handles, so they must agree on the schema. A handle may
+   * replace its own, because React components make a new one in each render.
+   */
+  setSchema(name: string, schema: Schema<unknown>, handle: ChannelHandle | undefined): void {
+    const isUsedByOthers = [...this.#schemaUsers].some((other) => other !== handle)
+    if (schema !== this.#schema && isUsedByOthers) {
+      throw new TypeError(
+        `the channel '${name}' is already open with another \`schema\`; pass the same one each time`,
+      )
+    }
+
+    this.#schema = schema
+
+    if (handle && !this.#schemaUsers.has(handle)) {
+      handle.own(() => this.#schemaUsers.delete(handle))
+      this.#schemaUsers.add(handle)
+    }
+  }
+
+  /** Returns a copy of `api` whose listeners and pending calls end with the handle. */
+  getView(handle: ChannelHandle): NamedChannel<From>['api'] {
+    const existing = this.#views.get(handle)
+    if (existing !== undefined) {
+      return existing
+    }
+
+    const on: typeof this.api.on = (event, listener) => {
+      // The listener is copied with `bind`, because another handle may add the same function.
+      const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
+      return handle.own(this.api.on(event, copy))
+    }
+
+    const optionsIndexes = { send: 1, request: 1, open: 0, sendFile: 1 }
+    const view = handle.guard({ ...this.api, on }, optionsIndexes)
+    this.#views.set(handle, view)
+
+    return view
+  }
+
+  receive(message: ReceivedContent<From>): void {
+    const waiting = { message, schema: null }
+    this.#waiting.add(waiting)
+
+    if (!this.listeners.has('message')) {
+      message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
+    }
+
+    // A transport that stores messages limits only their compressed size, so they stay compressed
+    // until a listener can take them.
+    if (message.handling.isStored && message.isCompressed) {
+      this.#deliverMessages()
+    } else {
+      this.#validate(waiting)
+    }
+  }
+
+  #validate(waiting: WaitingMessage<From>): void {
+    const schema = this.#schema
+    const done = (validation: Validation) => {
+      // The channel has got another schema meanwhile, and that one is validating the message.
+      if (waiting.schema !== schema) {
+        return
+      }
+
+      waiting.validation = validation
+
+      if (validation.issues !== undefined) {
+        this.#reject(waiting, 'invalid')
+      } else if (waiting.cost === undefined) {
+        this.#inWindow.add(waiting)
+      }
+
+      this.#deliverMessages()
+    }
+
+    waiting.schema = schema
+    waiting.validation = undefined
+
+    const { message } = waiting
+    const check = (value: unknown) => validate(schema, value)
+    const result = message.isCompressed
+      ? loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() })
+          .catch(() => undefined) // The channel has closed.
+          .then((code) => code?.validateCompressed(message, check) ?? {})
+      : check(message.value)
+
+    if (result instanceof Promise) {
+      void result.then(done)
+    } else {
+      done(result)
+    }
+  }
+
+  /** Buffers the message until the first listener is added. */
+  #buffer(waiting: WaitingMessage<From>): void {
+    const { from, size, handling } = waiting.message
+    this.#inWindow.delete(waiting)
+
+    if (handling.isStored) {
+      return
+    }
+
+    const cost = size + WAITING_OVERHEAD_BYTES
+    if (!this.#port.reserve(from, cost)) {
+      return this.#reject(waiting, 'overloaded')
+    }
+
+    waiting.cost = cost
+
+    // Release the message from the link's window, so that a channel without a listener cannot fill
+    // the window and block all other channels.
+    handling.finish()
+  }
+
+  #reject(waiting: WaitingMessage<From>, reason: Rejection): void {
+    this.#remove(waiting)
+    this.#port.reject(waiting.message, reason)
+  }
+
+  #remove(waiting: WaitingMessage<From>): void {
+    this.#waiting.delete(waiting)
+    this.#inWindow.delete(waiting)
+
+    if (waiting.cost !== undefined) {
+      this.#port.reserve(waiting.message.from, -waiting.cost)
+    }
+  }
+
+  #deliverMessages(): void {
+    if (this.#isDelivering) {
+      return
+    }
+
+    this.#isDelivering = true
+
+    for (const waiting of this.#waiting) {
+      if (!this.listeners.has('message') || this.#port.isClosed()) {
+        break
+      }
+
+      // The application may have opened the channel with its schema only after the message arrived.
+      if (waiting.schema !== this.#schema) {
+        this.#validate(waiting)
+      }
+
+      // An asynchronous schema is still running, and later messages must not overtake this one.
+      if (waiting.validation === undefined) {
+        break
+      }
+
+      // The message has just been rejected as invalid.
+      if (!this.#waiting.has(waiting)) {
+        continue
+      }
+
+      this.#remove(waiting)
+      this.#deliver(waiting.message, waiting.validation.value)
+    }
+
+    if (!this.listeners.has('message')) {
+      for (const waiting of this.#inWindow) {
+        this.#buffer(waiting)
+      }
+    }
+
+    this.#isDelivering = false
+  }
+
+  #deliver(message: ReceivedContent<From>, value: unknown): void {
+    const { from, to, via, id, handling } = message
+    let { signal } = message
+    if (signal?.aborted) {
+      return handling.finish()
+    }
+
+    handling.accept()
+
+    const isRequest = message.kind === 'request'
+    const results = this.listeners.emitWith(isRequest ? reportDeclined : report, 'message', value, {
+      from,
+      via,
+      to,
+      id: toBase64url(id),
+      sentAt: new Date(readSentAtMs(id)),
+      // Few listeners of plain messages read the signal, so theirs is created on demand.
+      get signal() {
+        signal ??= new AbortController().signal
+        return signal
+      },
+    })
+
+    if (!isRequest && !results.some(isThenable)) {
+      return handling.finish()
+    }
+
+    this.#port.busy.add(handling)
+    void Promise.all(results).then((results) => {
+      this.#port.busy.delete(handling)
+      handling.finish()
+
+      if (isRequest) {
+        this.#port.reply(message, results)
+      }
+    })
+  }
+}
+
+interface Validation {
+  readonly value?: unknown
+  readonly issues?: unknown
+}
+
+/**
+ * A schema that throws is a bug in the application. It is reported, and the message counts as
+ * invalid.
+ */
+function validate(
+  schema: Schema<unknown> | undefined,
+  value: unknown,
+): Validation | Promise<Validation> {
+  if (schema === undefined) {
+    return { value }
+  }
+
+  const failed = (error: unknown) => ({ issues: report(error) })
+  try {
+    const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
+    return isThenable(result)
+      ? Promise.resolve(result as PromiseLike<Validation>).catch(failed)
+      : result
+  } catch (error) {
+    return failed(error)
+  }
+}
+

@@ -1,0 +1,246 @@
+// Matches incoming replies to our requests, and sends our replies to the requests of peers.
+
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import {
+  type Cancel,
+  CHANNEL_NAME_LENGTH_MAX,
+  type ContentMessage,
+  encodeMessage,
+  MESSAGE_ID_BYTES,
+  type MessageFlags,
+  messageId,
+  type Reply as ReplyMessage,
+  type Request,
+  readSentAtMs,
+} from '../../../protocol/core/channels/messages.ts'
+import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type {
+  CallOptions,
+  ChannelEvents,
+  ChannelOptions,
+  Contact,
+  Receipt,
+  RoomChannel,
+  Schema,
+  SendOptions,
+  To,
+} from '../api.ts'
+import { wallClockMs } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
+import type { OpenHandle } from '../base/handles.ts'
+import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
+import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
+import { checkChoice, checkOptions } from '../base/options.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Handling } from '../link/peer-link.ts'
+import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
+import { isList, sendToEach } from './recipients.ts'
+
+/** A listener may throw to decline a request, but an uncaught error would end Node. */
+export function reportDeclined(error: unknown): typeof FAILED {
+  const isOutsidePage = typeof document === 'undefined'
+  return report(error, isOutsidePage)
+}
+
+interface SentRequest {
+  /** The only endpoint whose reply is accepted. */
+  readonly endpoint: Endpoint
+  readonly number: number
+  readonly sending: Promise<unknown>
+}
+
+interface PendingRequest {
+  readonly endpoint: Endpoint
+  readonly resolve: (reply: unknown) => void
+  readonly reject: (error: unknown) => void
+}
+
+/**
+ * A cancellation does not wait for slow listeners, so it can overtake its request. We remember this
+ * many of them. A request whose cancellation has been forgotten is answered as usual.
+ */
+const EARLY_CANCELLATIONS_MAX = 1_000
+
+/**
+ * Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's
+ * keys.
+ */
+const requestKey = ({ id, connectionId }: Endpoint, number: unknown = '') =>
+  `${id} ${connectionId} ${number}`
+
+export class Requests {
+  readonly #owner: ChannelOwner
+  readonly #waiting = new Map<number, PendingRequest>()
+  /** The requests of peers that still need an answer. */
+  readonly #unanswered = new Map<string, AbortController>()
+  readonly #cancelledEarly = new BoundedMap<string, true>(EARLY_CANCELLATIONS_MAX)
+
+  constructor(owner: ChannelOwner) {
+    this.#owner = owner
+  }
+
+  /** Waits for the reply to a request that has been sent. */
+  async waitForReply(
+    { endpoint, number, sending }: SentRequest,
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
+  ): Promise<unknown> {
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+
+    const hint =
+      'Check that the peer listens on a channel with this name, or allow more time with `timeoutMs`.'
+    const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+      if (reason === 'timeout') {
+        reject(new WaypostError(reason, `request: no answer within ${timeoutMs} ms`, { hint }))
+      } else {
+        reject(new WaypostError(reason, 'request: aborted', { cause: signal?.reason }))
+      }
+    })
+
+    this.#waiting.set(number, { endpoint, resolve, reject })
+    sending.catch(reject)
+
+    try {
+      return await promise
+    } catch (error) {
+      const { code } = error as WaypostError
+      const hasGivenUp = code === 'aborted' || code === 'timeout'
+      if (hasGivenUp && !this.#owner.cancelsSilently) {
+        this.#send(endpoint, { kind: 'cancel', requestNumber: number })
+      }
+
+      throw error
+    } finally {
+      cancelDeadline()
+      this.#waiting.delete(number)
+    }
+  }
+
+  /** Settles our request with the peer's reply. */
+  settle(reply: ReceivedMessage<ReplyMessage>): void {
+    const { endpoint, requestNumber, hasFailed, value, handling } = reply
+    handling.finish()
+
+    const request = this.#waiting.get(requestNumber)
+    const isFromAddressee =
+      request?.endpoint.id === endpoint.id &&
+      request.endpoint.connectionId === endpoint.connectionId
+    if (!isFromAddressee) {
+      return this.#owner.dropped('stale')
+    }
+
+    if (hasFailed) {
+      const problem = 'request: the listener of the peer threw an error'
+      request.reject(new WaypostError('declined', problem))
+    } else {
+      request.resolve(value)
+    }
+  }
+
+  /** Starts tracking a peer's request, and returns the signal for its listeners. */
+  begin({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
+    const key = requestKey(endpoint, requestNumber)
+    const controller = new AbortController()
+
+    if (this.#cancelledEarly.get(key)) {
+      controller.abort()
+    } else {
+      this.#unanswered.set(key, controller)
+    }
+
+    return controller.signal
+  }
+
+  forget({ endpoint, requestNumber }: ReceivedMessage<Request>): void {
+    this.#unanswered.delete(requestKey(endpoint, requestNumber))
+  }
+
+  cancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
+    handling.finish()
+
+    const key = requestKey(endpoint, requestNumber)
+    if (this.#unanswered.has(key)) {
+      this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
+    } else {
+      this.#cancelledEarly.set(key, true)
+    }
+  }
+
+  #abort(key: string, code: WaypostError['code'], problem: string): void {
+    const reason = new WaypostError(code, problem, { hint: 'The request needs no answer.' })
+    cancellations.add(reason)
+    this.#unanswered.get(key)?.abort(reason)
+    this.#unanswered.delete(key)
+  }
+
+  /** Replies to a request with the first listener result that is not undefined. */
+  reply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
+    const { endpoint, requestNumber, signal } = message
+    if (signal?.aborted) {
+      return
+    }
+
+    this.forget(message)
+    const reply = results.find((result) => result !== undefined && result !== FAILED)
+    const hasFailed = reply === undefined && results.includes(FAILED)
+
+    try {
+      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed, value: reply })
+    } catch (error) {
+      // The listener returned something that cannot be sent, so the request fails.
+      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed: true })
+      reportDeclined(error)
+    }
+  }
+
+  /**
+   * Sends a reply or a cancellation. We do not know how long the peer will wait, so it gets the
+   * maximum timeout that a link allows.
+   */
+  #send(to: Endpoint, body: ReplyMessage | Cancel): void {
+    const bytes = encodeMessage(this.#owner.room, body)
+    if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX) {
+      const problem = `the reply has ${bytes.length} bytes, which is more than a message can hold`
+      throw new WaypostError('too-large', problem)
+    }
+
+    // If the peer is gone, the request has already ended on its side.
+    this.#owner
+      .send(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
+      .catch(() => this.#owner.dropped('no-such-member'))
+  }
+
+  endpointLeft(left: Endpoint): void {
+    const prefix = requestKey(left)
+    for (const { endpoint, reject } of this.#waiting.values()) {
+      if (requestKey(endpoint) === prefix) {
+        reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
+      }
+    }
+
+    for (const key of this.#unanswered.keys()) {
+      if (key.startsWith(prefix)) {
+        this.#abort(key, 'peer-unreachable', 'the peer has left')
+      }
+    }
+  }
+
+  close(error: WaypostError): void {
+    for (const { reject } of this.#waiting.values()) {
+      reject(error)
+    }
+
+    for (const key of this.#unanswered.keys()) {
+      this.#abort(key, 'closed', error.message)
+    }
+  }
+}
+

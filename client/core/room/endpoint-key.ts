@@ -1,0 +1,13 @@
+// The string by which a room's machines know an endpoint. It contains both ids, because a malicious
+// edge can give a connection id to another peer.
+
+import type { Endpoint } from '../base/types.ts'
+
+export function endpointKey({ connectionId, id }: Pick<Endpoint, 'id' | 'connectionId'>): string {
+  return `${connectionId} ${id}`
+}
+
+export function parseConnectionId(key: string): string {
+  const [connectionId = ''] = key.split(' ')
+  return connectionId
+}

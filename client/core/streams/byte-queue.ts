@@ -1,0 +1,57 @@
+// Holds the bytes that a stream has received and the application has not read yet. Small pieces
+// share a buffer, so that a stream of single bytes does not allocate thousands of buffers.
+
+import { Queue } from '../../../protocol/core/base/queue.ts'
+
+/** Pieces up to this size are copied into a shared buffer of `SHARED_BYTES`. */
+const SMALL_BYTES = 1_024
+const SHARED_BYTES = 4_096
+
+export class ByteQueue {
+  readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
+  /** The buffer that small pieces are currently appended to, and the number of bytes used. */
+  #growing: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
+
+  get isEmpty(): boolean {
+    return this.#pieces.length === 0 && this.#growing === undefined
+  }
+
+  push(bytes: Uint8Array<ArrayBuffer>): void {
+    if (bytes.length > SMALL_BYTES) {
+      this.#flushGrowing()
+      this.#pieces.push(bytes)
+      return
+    }
+
+    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) {
+      this.#flushGrowing()
+    }
+
+    this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
+    this.#growing.buffer.set(bytes, this.#growing.length)
+    this.#growing.length += bytes.length
+  }
+
+  shift(): Uint8Array<ArrayBuffer> | undefined {
+    if (this.#pieces.length === 0) {
+      this.#flushGrowing()
+    }
+
+    return this.#pieces.shift()
+  }
+
+  clear(): void {
+    this.#pieces.clear()
+    this.#growing = undefined
+  }
+
+  #flushGrowing(): void {
+    if (this.#growing === undefined) {
+      return
+    }
+
+    this.#pieces.push(this.#growing.buffer.slice(0, this.#growing.length))
+    this.#growing = undefined
+  }
+}
+

@@ -1,0 +1,75 @@
+// Keeps a list, such as the user's documents or devices, up to date while a component is mounted.
+
+import { useCallback, useEffect, useMemo, useState } from 'react'
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
+import {
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from '../../protocol/core/reconnecting-socket/limits.ts'
+import type { CallOptions, Handle } from '../core/index.ts'
+import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
+import { useResolved, useSelected, type Watch } from './values.ts'
+import { keepTrying } from './keep-trying.ts'
+
+/** Calls `show` with each version of a list, until the signal is aborted. */
+export type FollowList<Parent, Item> = (
+  parent: Parent,
+  show: (list: readonly Item[]) => void,
+  signal: AbortSignal,
+) => Promise<unknown>
+
+interface ListResult<Parent, Item> {
+  /** A result is shown only while its parent is the current one. */
+  readonly parent: Parent
+  readonly list?: readonly Item[]
+  readonly error?: HookError | undefined
+}
+
+export function useList<Parent, Item>(
+  pending: Pending<Parent>,
+  follow: FollowList<Parent, Item>,
+  isOnline?: boolean,
+): [readonly Item[] | undefined, ListStatus] {
+  const [parent, parentError] = useResolved(pending)
+  const [attempt, setAttempt] = useState(0)
+  const refresh = useCallback(() => setAttempt((count) => count + 1), [])
+  const [result, setResult] = useState<ListResult<Parent, Item>>()
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new `attempt` loads the list again
+  useEffect(() => {
+    if (parent === undefined) {
+      return
+    }
+
+    const unmounted = new AbortController()
+    const { signal } = unmounted
+    const update = (fields: object) => {
+      if (!signal.aborted) {
+        setResult((last) => {
+          const previous = last?.parent === parent ? last : undefined
+          return { ...previous, parent, ...fields }
+        })
+      }
+    }
+
+    const showList = (list: readonly Item[]) => update({ list, error: undefined })
+    const showError = (error: HookError) => update({ error })
+    keepTrying(() => follow(parent, showList, signal), signal, showError).catch(showError)
+
+    return () => unmounted.abort()
+  }, [parent, follow, attempt])
+
+  const current = result?.parent === parent ? result : undefined
+  const { list, error = parentError } = current ?? {}
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
+  useEffect(() => {
+    if (isOnline && error) {
+      refresh()
+    }
+  }, [isOnline])
+
+  return [list, { error, refresh }]
+}
