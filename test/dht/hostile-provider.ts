@@ -3,24 +3,29 @@
 
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
-import { encodeBlockHead, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
+import { createWantReader, encodeBlockHead } from '../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 
 /** Returns the answer to a request, or undefined for no answer. */
-export type Lie = () => Uint8Array | undefined
+export type ForgeAnswer = () => Uint8Array | undefined
 
-export interface Liar extends DhtPeer {
+export interface HostileProvider extends DhtPeer {
   readonly asked: () => number
 }
 
 /** Opens a peer that joins the room, advertises the CID, and answers block requests with `lie`. */
-export async function liar(url: string, room: string, cid: string, lie: Lie): Promise<Liar> {
+export async function liar(
+  url: string,
+  room: string,
+  cid: string,
+  lie: ForgeAnswer,
+): Promise<HostileProvider> {
   let asked = 0
   const peer = await openPeer(url)
   const host = getFeatureHost(peer.waypost, 'dht')
   const { onStream } = host.peers
   const serve = async ({ readable, writable }: ByteStream) => {
-    const [wants, writer] = [wantReader(), writable.getWriter()]
+    const [wants, writer] = [createWantReader(), writable.getWriter()]
     for await (const bytes of readable) {
       const frames = wants(bytes)
       if (typeof frames === 'string') {
@@ -39,7 +44,9 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
 
   // Take over the stream handler, because the peer's real DHT would otherwise answer these streams
   // correctly once it loads.
-  Object.assign(host, { onStream: () => onStream((stream) => void serve(stream).catch(() => {})) })
+  Object.assign(host.peers, {
+    onStream: () => onStream((stream) => void serve(stream).catch(() => {})),
+  })
   await peer.waypost.join(room)
   await peer.dht.provide(cid)
 
