@@ -24,8 +24,8 @@ import type {
 import { connect, identities } from './index.ts'
 import {
   type FollowList,
-  type HandleStatus,
   type HandleKind,
+  type HandleStatus,
   type ListStatus,
   type Pending,
   useHandle,

@@ -39,9 +39,14 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import { addressOf, belongsTo, type ClientReport, type Endpoint, type LinkStatus } from './base/types.ts'
+import {
+  addressOf,
+  belongsTo,
+  type ClientReport,
+  type Endpoint,
+  type LinkStatus,
+} from './base/types.ts'
 import { Channels } from './channels/channels.ts'
-import { loadStreams } from './channels/named-channel.ts'
 import {
   type ChannelOwner,
   type OwnerSendOptions,
@@ -50,6 +55,7 @@ import {
   reject,
   tryDecodeCbor,
 } from './channels/messages.ts'
+import { loadStreams } from './channels/named-channel.ts'
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
@@ -57,7 +63,7 @@ import { type ClientFeatures, type Monitor, ROUTER_OPTIONS, type Tracer } from '
 import { declineMail } from './link/decline-mail.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type ActiveRoomOwner, type ActiveRoomOptions } from './room/active-room.ts'
+import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
 import { RoomView } from './room/room-view.ts'
@@ -690,7 +696,14 @@ function summarizeLink(link: LinkStatus): Status['links'][number] {
   }
 }
 
-function buildReport({ parts, links, rooms, streams, features, drops }: WaypostClient): ClientReport {
+function buildReport({
+  parts,
+  links,
+  rooms,
+  streams,
+  features,
+  drops,
+}: WaypostClient): ClientReport {
   const { identity, edges, network, suite } = parts
   return {
     version: VERSION,

@@ -45,7 +45,11 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   update()
 }
 
-function* listFacts({ api, rooms, parts }: WaypostClient): Iterable<[subject: string, fact: string]> {
+function* listFacts({
+  api,
+  rooms,
+  parts,
+}: WaypostClient): Iterable<[subject: string, fact: string]> {
   const status = api.status()
   const { online, transport } = status
   const report = status.report as ClientReport

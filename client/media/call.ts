@@ -496,4 +496,3 @@ function decodeSignal(bytes: Uint8Array): Signal | undefined {
     return undefined // The caller counts the signal as malformed.
   }
 }
-

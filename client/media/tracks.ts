@@ -13,7 +13,11 @@ function isSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): boole
 }
 
 /** Starts sending the tracks that none of the stream's senders has yet. */
-export function addTracks(pc: RTCPeerConnection, stream: MediaStream, senders: Set<RTCRtpSender>): void {
+export function addTracks(
+  pc: RTCPeerConnection,
+  stream: MediaStream,
+  senders: Set<RTCRtpSender>,
+): void {
   for (const track of stream.getTracks()) {
     if (isSent(track, senders)) {
       continue

@@ -47,7 +47,13 @@ const MEASURE_MS = 1_000
 const NO_PEERS: never[] = []
 const NO_PRESENCE = {}
 
-const ROOMS: HandleKind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room<Fields>, unknown> = {
+const ROOMS: HandleKind<
+  Pick<Waypost, 'join'>,
+  string,
+  JoinOptions<Fields>,
+  Room<Fields>,
+  unknown
+> = {
   open: (waypost, name, options) => waypost.join<Fields>(name, options),
   async openEarly(connecting, name, options) {
     // The promise from `connect()` can join while most of the client is still downloading.

@@ -1,6 +1,5 @@
 // The retry policy that all hooks share.
 
-import { useCallback, useEffect, useMemo, useState } from 'react'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -8,9 +7,7 @@ import {
   RECONNECT_BASE_MS,
   RECONNECT_MAX_MS,
 } from '../../protocol/core/reconnecting-socket/limits.ts'
-import type { CallOptions, Handle } from '../core/index.ts'
-import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
-import { useResolved, useSelected, type Watch } from './values.ts'
+import type { HookError } from './types.ts'
 
 /** The error codes that are worth retrying. So is any error that has a `retryAfterMs`. */
 const TEMPORARY_CODES = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
@@ -42,4 +39,3 @@ export async function keepTrying<Value>(
     }
   }
 }
-

@@ -5,17 +5,12 @@
 // retried for as long as the component is mounted, and every failure becomes state.
 
 import { useCallback, useEffect, useMemo, useState } from 'react'
-import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import {
-  RECONNECT_BASE_MS,
-  RECONNECT_MAX_MS,
-} from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { CallOptions, Handle } from '../core/index.ts'
-import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
-import { useResolved, useSelected, type Watch } from './values.ts'
 import { keepTrying } from './keep-trying.ts'
+import type { HandleStatus, HookError, Pending } from './types.ts'
+import { useSelected, type Watch } from './values.ts'
 
 /** How to open and watch one kind of handle. */
 export interface HandleKind<Parent, Name, Options, Opened, Details> {
@@ -50,7 +45,15 @@ interface OpenResult<Opened> {
 }
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
-const IDENTIFYING_OPTIONS = ['password', 'id', 'version', 'auth', 'identity', 'network', 'relayOnly']
+const IDENTIFYING_OPTIONS = [
+  'password',
+  'id',
+  'version',
+  'auth',
+  'identity',
+  'network',
+  'relayOnly',
+]
 /**
  * The options that are called long after opening. They always call the function from the latest
  * render.
@@ -243,4 +246,3 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
     return open()
   }
 }
-

@@ -1,17 +1,9 @@
 // Keeps a list, such as the user's documents or devices, up to date while a component is mounted.
 
-import { useCallback, useEffect, useMemo, useState } from 'react'
-import { backoffMs } from '../../protocol/core/base/backoff.ts'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { sleep } from '../../protocol/core/base/promises.ts'
-import {
-  RECONNECT_BASE_MS,
-  RECONNECT_MAX_MS,
-} from '../../protocol/core/reconnecting-socket/limits.ts'
-import type { CallOptions, Handle } from '../core/index.ts'
-import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
-import { useResolved, useSelected, type Watch } from './values.ts'
+import { useCallback, useEffect, useState } from 'react'
 import { keepTrying } from './keep-trying.ts'
+import type { HookError, ListStatus, Pending } from './types.ts'
+import { useResolved } from './values.ts'
 
 /** Calls `show` with each version of a list, until the signal is aborted. */
 export type FollowList<Parent, Item> = (

@@ -50,7 +50,10 @@ type SendFileOptions = Omit<FileOptions, 'signal' | 'onProgress'> & {
 }
 
 /** Performs a transfer, and resolves to the fields that its row gets when it is done. */
-type RunTransfer = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
+type RunTransfer = (options: {
+  signal: AbortSignal
+  onProgress(fraction: number): void
+}) => Promise<object>
 
 /**
  * Lists a channel's file transfers in both directions, and returns a function that sends a file.

@@ -68,7 +68,8 @@ export class MachineRunner<Input, Effect> {
    */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
-    const isEarlyEnough = atMs !== undefined && this.#alarm !== undefined && this.#alarm.atMs <= atMs
+    const isEarlyEnough =
+      atMs !== undefined && this.#alarm !== undefined && this.#alarm.atMs <= atMs
     if (isEarlyEnough) {
       return
     }

@@ -1,49 +1,21 @@
 // Matches incoming replies to our requests, and sends our replies to the requests of peers.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { lazy } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { MIB } from '../../../protocol/core/base/units.ts'
 import {
   type Cancel,
-  CHANNEL_NAME_LENGTH_MAX,
-  type ContentMessage,
   encodeMessage,
-  MESSAGE_ID_BYTES,
-  type MessageFlags,
-  messageId,
   type Reply as ReplyMessage,
   type Request,
-  readSentAtMs,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type {
-  CallOptions,
-  ChannelEvents,
-  ChannelOptions,
-  Contact,
-  Receipt,
-  RoomChannel,
-  Schema,
-  SendOptions,
-  To,
-} from '../api.ts'
-import { wallClockMs } from '../base/clock.ts'
+import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
-import type { OpenHandle } from '../base/handles.ts'
-import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
-import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
-import { checkChoice, checkOptions } from '../base/options.ts'
+import { cancellations, FAILED, report } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { Handling } from '../link/peer-link.ts'
-import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
-import { isList, sendToEach } from './recipients.ts'
+import type { ChannelMessage, ChannelOwner, ReceivedMessage } from './messages.ts'
 
 /** A listener may throw to decline a request, but an uncaught error would end Node. */
 export function reportDeclined(error: unknown): typeof FAILED {
@@ -243,4 +215,3 @@ export class Requests {
     }
   }
 }
-

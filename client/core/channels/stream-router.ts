@@ -271,7 +271,9 @@ function createRemote(first: PeerLink, { all }: Links): Remote {
       return false
     }
 
-    const sending = link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
+    const sending = link().send('streams', new Uint8Array(), {
+      timeoutMs: Number.POSITIVE_INFINITY,
+    })
     return sending.then(
       () => true,
       () => false,

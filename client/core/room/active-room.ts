@@ -18,13 +18,13 @@ import { loadCode } from '../base/lazy-code.ts'
 import type { Endpoint, RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import type { ClientServices, Membership } from './key-session-types.ts'
 import {
   RoomConnection,
   type RoomConnectionOptions,
   type RoomListener,
   wrongPasswordError,
 } from './room-connection.ts'
-import type { Membership, ClientServices } from './room-keys-interface.ts'
 
 const loadPasswords = () => loadCode(() => import('./password-filter.ts'))
 

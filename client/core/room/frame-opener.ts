@@ -29,7 +29,7 @@ import type {
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
 import { nowMs } from '../base/clock.ts'
-import type { KeyMember } from './room-keys-interface.ts'
+import type { KeyMember } from './key-session-types.ts'
 
 /** What a waiting frame costs besides its bytes. */
 const FRAME_OVERHEAD_BYTES = 1_024
@@ -127,7 +127,11 @@ export class FrameOpener {
     return sender
   }
 
-  async #withinLimit(sender: Sender, length: number, open: () => PendingResult): Promise<OpenResult> {
+  async #withinLimit(
+    sender: Sender,
+    length: number,
+    open: () => PendingResult,
+  ): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
     const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
     const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_PEER : WAITING_BYTES_PER_PEER

@@ -36,19 +36,18 @@ import type { Endpoint } from '../base/types.ts'
 import { endpointKey, parseConnectionId } from './endpoint-key.ts'
 import { FrameOpener } from './frame-opener.ts'
 import type {
+  ClientServices,
   KeyMember,
+  KeySessionPort,
   Membership,
   Placement,
-  ClientServices,
-  KeySessionPort,
   SealOptions,
-} from './room-keys-interface.ts'
+} from './key-session-types.ts'
 
 /** The machine gives up on a fetch before this, so the timeout only releases the link's queue. */
 const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
 
 type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
-
 
 export class KeySession {
   readonly #owner: ClientServices

@@ -30,8 +30,8 @@ import {
 import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import type { ClientServices, Membership } from './key-session-types.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
-import type { Membership, ClientServices } from './room-keys-interface.ts'
 
 interface FilterOwner extends ClientServices {
   readonly streams: { abandoned(link: PeerLink): void } | undefined

@@ -11,8 +11,8 @@ import { oncePer } from '../base/once-per.ts'
 import { type Arrival, reject, tryDecodeCbor } from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { ActiveRoom } from './active-room.ts'
-import { type DeliveryListener, FormerRooms, MessageDelivery } from './room-delivery.ts'
-import { type FramesClient, SealedFrames } from './room-frames.ts'
+import { type DeliveryListener, FormerRooms, MessageDelivery } from './message-delivery.ts'
+import { type FramesClient, SealedFrames } from './sealed-frames.ts'
 
 export interface TrafficListener extends DeliveryListener {
   /** The members that may hold the room key. */
@@ -23,7 +23,6 @@ export interface TrafficListener extends DeliveryListener {
   presence(from: KnownMember, version: number, presence: object): void
   resealPresence(): void
 }
-
 
 const getFormerRooms = oncePer((_: FramesClient) => new FormerRooms())
 
@@ -47,7 +46,13 @@ export function openTraffic(
 
   const { connection } = active
   const former = getFormerRooms(client)
-  const delivery: MessageDelivery = new MessageDelivery(connection, frames, client, former, listener)
+  const delivery: MessageDelivery = new MessageDelivery(
+    connection,
+    frames,
+    client,
+    former,
+    listener,
+  )
 
   return { delivery, frames }
 

@@ -57,10 +57,10 @@ import { distinctRecipients } from '../channels/recipients.ts'
 import type { ClientFeatures, Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
-import type { MessageDelivery } from './room-delivery.ts'
-import type { FramesClient, SealedFrames } from './room-frames.ts'
-import { SelfAndHost } from './room-roles.ts'
+import type { MessageDelivery } from './message-delivery.ts'
 import { openTraffic } from './room-traffic.ts'
+import type { FramesClient, SealedFrames } from './sealed-frames.ts'
+import { SelfAndHost } from './self-and-host.ts'
 
 /**
  * Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call.
@@ -627,7 +627,11 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   #encodePresence(): Uint8Array {
-    const update = { kind: 'presence', version: this.#presenceVersion, presence: this.#presence } as const
+    const update = {
+      kind: 'presence',
+      version: this.#presenceVersion,
+      presence: this.#presence,
+    } as const
     return encodeMessage(this.room, update)
   }
 
@@ -646,9 +650,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
       }
     }
 
-    this.delivery
-      .sendUnordered(bytes, { priority: 'critical' }, member)
-      .then(() => settle(true), () => settle(false))
+    this.delivery.sendUnordered(bytes, { priority: 'critical' }, member).then(
+      () => settle(true),
+      () => settle(false),
+    )
   }
 
   /** Reads the presence that a member has published in its roster entry. */
@@ -785,7 +790,6 @@ export class RoomView implements ChannelOwner, ApplicationView {
     if (to === undefined) {
       return this.delivery.send(bytes, limits)
     }
-
 
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.

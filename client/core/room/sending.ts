@@ -44,5 +44,3 @@ export function setSendDeadline(
     giveUp(new WaypostError(reason, message, { cause: signal?.reason }))
   })
 }
-
-

@@ -54,4 +54,3 @@ export class ByteQueue {
     this.#growing = undefined
   }
 }
-

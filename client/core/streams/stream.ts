@@ -6,7 +6,6 @@
 // keeps waiting or fails the stream on both sides.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { Queue } from '../../../protocol/core/base/queue.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -166,7 +165,9 @@ export class PeerStream implements WaypostStream {
     }
 
     const abort = () => {
-      const error = new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason })
+      const error = new WaypostError('aborted', 'the transfer was aborted', {
+        cause: signal.reason,
+      })
       this.#discard(error, 0)
     }
 

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { FrameOpener } from '../../../client/core/room/frame-opener.ts'
-import type { KeyMember } from '../../../client/core/room/room-keys-interface.ts'
+import type { KeyMember } from '../../../client/core/room/key-session-types.ts'
 import { presenceKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import {
   WAITING_BYTES_MAX,

@@ -21,9 +21,9 @@ import { openSuite } from '../../identity/identity.ts'
 import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { isList, sendToEach } from '../recipients.ts'
-import { openWithHeader, checkSignal, findRecipient, type TransferOwner } from '../transfers.ts'
+import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
-import { explainReset, leftError, waitForStep, stalledError } from './patience.ts'
+import { explainReset, leftError, stalledError, waitForStep } from './patience.ts'
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024

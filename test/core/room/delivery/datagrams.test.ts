@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
-import { FormerRooms, MessageDelivery } from '../../../../client/core/room/room-delivery.ts'
+import { FormerRooms, MessageDelivery } from '../../../../client/core/room/message-delivery.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
 import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 

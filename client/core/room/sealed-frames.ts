@@ -11,10 +11,10 @@ import type {
   FrameLabel,
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
-import type { ClientServices } from './room-keys-interface.ts'
 import type { ActiveRoom } from './active-room.ts'
+import { DeferredKeySession } from './deferred-key-session.ts'
+import type { ClientServices } from './key-session-types.ts'
 import type { RoomConnection } from './room-connection.ts'
-import { DeferredKeySession } from './room-keys.ts'
 
 export interface FramesClient extends ClientServices {
   /**

@@ -33,9 +33,9 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
-import type { RoomConnection } from './room-connection.ts'
-import type { FramesClient, SealedFrames } from './room-frames.ts'
 import { endpointKey, parseConnectionId } from './endpoint-key.ts'
+import type { RoomConnection } from './room-connection.ts'
+import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */

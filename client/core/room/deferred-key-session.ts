@@ -9,13 +9,13 @@ import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import { KeySession } from './key-session.ts'
 import type {
+  ClientServices,
   KeyMember,
+  KeySessionPort,
   Membership,
   Placement,
-  ClientServices,
-  KeySessionPort,
   SealOptions,
-} from './room-keys-interface.ts'
+} from './key-session-types.ts'
 
 export class DeferredKeySession {
   readonly #owner: ClientServices
