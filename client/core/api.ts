@@ -518,14 +518,14 @@ export interface Room<Presence extends object = DeclaredPresence>
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
   /**
-   * Your server, during the moment in which it visits the room for `backend.send()`. It can then
-   * read the room's messages like any member, but it is not in `peers` and never becomes the host.
+   * Lists your server while it briefly joins the room for `backend.send()`. It can then read the
+   * room's messages like any member, but it is not in `peers` and never becomes the host.
    */
   readonly servers: readonly Peer<Presence>[]
   /**
    * The members that are kept out of `peers`, because their key is not the one that this device has
    * approved for their user. They get none of your messages, but can use the room's document.
-   * `userId` is only the edge's word.
+   * Their `userId` is what the edge claims, and has not been verified.
    */
   readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
   /** You, as the other peers see you. Each change produces a new object. */
@@ -681,8 +681,8 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
 }
 
 /**
- * Who is here, and what is their state? A room and a shared document both answer that, with these
- * members. Each has a presence of its own, which only those who may enter it can see.
+ * The members through which a room or a shared document shows who is there, and in what state. Each
+ * room and document has a presence of its own, which only those who may enter it can see.
  */
 export interface PresenceScope<Presence extends object = DeclaredPresence>
   extends Pick<Handle, 'state'> {
@@ -706,7 +706,7 @@ export interface PresenceScope<Presence extends object = DeclaredPresence>
    * })
    */
   updatePresence(changes: Partial<Presence>): void
-  /** Listens to a change of these members, and returns a function that removes the listener. */
+  /** Listens to changes of peers or presence, and returns a function that removes the listener. */
   readonly on: (event: keyof PresenceEvents, listener: () => void) => () => void
 }
 

@@ -49,7 +49,7 @@ globalThis.RTCPeerConnection = class extends RTCPeerConnection {
 const open = () => connections.filter(({ signalingState }) => signalingState !== 'closed')
 const withMedia = () => open().filter((connection) => connection.getReceivers().length > 0)
 
-async function statsOf(connection: RTCPeerConnection) {
+async function readStats(connection: RTCPeerConnection) {
   const all = [...(await connection.getStats()).values()]
   const inbound = (kind: string) =>
     all.find((entry) => entry.type === 'inbound-rtp' && entry.kind === kind)
@@ -57,11 +57,11 @@ async function statsOf(connection: RTCPeerConnection) {
 
   return {
     atMs: performance.now(),
-    pictures: Number(video?.framesDecoded ?? 0),
+    videoFrames: Number(video?.framesDecoded ?? 0),
     width: Number(video?.frameWidth ?? 0),
     bytes: Number(video?.bytesReceived ?? 0),
-    soundPackets: Number(audio?.packetsReceived ?? 0),
-    soundEnergy: Number(audio?.totalAudioEnergy ?? 0),
+    audioPackets: Number(audio?.packetsReceived ?? 0),
+    audioEnergy: Number(audio?.totalAudioEnergy ?? 0),
   }
 }
 
@@ -105,7 +105,7 @@ export const actions = {
   vias: () => room.peers.map(({ via }) => via),
   calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],
   /** Returns the totals of received audio and video for each call. */
-  received: () => Promise.all(withMedia().map(statsOf)),
+  received: () => Promise.all(withMedia().map(readStats)),
   /**
    * Returns, for each connection, the algorithm of each fingerprint line in the local session
    * description.

@@ -11,7 +11,7 @@ export type Caller = <Name extends keyof Actions>(
   ...args: Parameters<Actions[Name]>
 ) => Promise<Awaited<ReturnType<Actions[Name]>>>
 
-export async function callerIn(page: ScriptedPage): Promise<Caller> {
+export async function createCaller(page: ScriptedPage): Promise<Caller> {
   const script = await pageScript('caller', `export { actions } from './test/media/caller-page.ts'`)
   await page.evaluate(`${script};0`)
   return ((name, ...args) =>
@@ -33,14 +33,14 @@ export async function eventually(what: string, isTrue: () => Promise<boolean>): 
  * Waits for ten more video frames and half a second of audio from each sender. Silence does not
  * count.
  */
-export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
+export async function waitForMedia(caller: Caller, senders = 1): Promise<void> {
   await eventually('the calls', async () => (await caller('received')).length === senders)
 
   const before = await caller('received')
   for (const [total, more] of [
-    ['pictures', 10],
-    ['soundPackets', 25],
-    ['soundEnergy', 0.0001],
+    ['videoFrames', 10],
+    ['audioPackets', 25],
+    ['audioEnergy', 0.0001],
   ] as const) {
     await eventually(total, async () => {
       const now = await caller('received')
@@ -56,22 +56,25 @@ export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
 }
 
 /** Measures the video of each call for four seconds. */
-export async function videoAt(caller: Caller) {
+export async function measureVideo(caller: Caller) {
   const before = await caller('received')
   await sleep(4_000)
   return (await caller('received')).map((now, i) => {
-    const perMs = (total: 'pictures' | 'bytes') =>
+    const perMs = (total: 'videoFrames' | 'bytes') =>
       (now[total] - (before[i]?.[total] ?? 0)) / (now.atMs - (before[i]?.atMs ?? 0))
     return {
       width: now.width,
-      perSecond: Math.round(perMs('pictures') * 1_000),
+      perSecond: Math.round(perMs('videoFrames') * 1_000),
       kbits: Math.round(perMs('bytes') * 8),
     }
   })
 }
 
 /** Sends a chat message in each direction, and checks that both take the path given by `via`. */
-export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]): Promise<void> {
+export async function checkChatPath(
+  via: 'direct' | 'relay',
+  pair: readonly Caller[],
+): Promise<void> {
   for (const caller of pair) {
     await eventually(`a ${via} link`, async () => (await caller('vias')).join() === via)
   }
@@ -87,9 +90,9 @@ export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]):
   }
 }
 
-export const reportsBlocked = (caller: Caller, reason: string) =>
+export const waitUntilBlocked = (caller: Caller, reason: string) =>
   eventually(`the event mediaBlocked with ${reason}`, async () =>
     (await caller('blockages')).includes(reason),
   )
 
-export const asksForTurn = (caller: Caller) => reportsBlocked(caller, 'no-turn')
+export const waitForNoTurnReport = (caller: Caller) => waitUntilBlocked(caller, 'no-turn')

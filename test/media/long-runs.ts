@@ -11,13 +11,13 @@ import { FIREFOX, firefoxPage } from '../support/firefox.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import {
-  asksForTurn,
   type Caller,
-  callerIn,
-  chatsBy,
+  checkChatPath,
+  createCaller,
   eventually,
-  flowsTo,
-  videoAt,
+  measureVideo,
+  waitForMedia,
+  waitForNoTurnReport,
 } from './caller.ts'
 import { callOnSlowLine, callWithoutTurn, callWithTurn, callWithWrongSecret } from './nat-calls.ts'
 
@@ -39,7 +39,7 @@ async function start() {
 
 /** Checks that a network change event does not restart ICE for a call that is working. */
 async function keepsFlowing(pair: readonly Caller[]): Promise<void> {
-  const flows = () => Promise.all(pair.map((caller) => flowsTo(caller)))
+  const flows = () => Promise.all(pair.map((caller) => waitForMedia(caller)))
   await flows()
 
   for (const caller of pair) {
@@ -52,7 +52,7 @@ async function keepsFlowing(pair: readonly Caller[]): Promise<void> {
     }
   }
 
-  await chatsBy('direct', pair)
+  await checkChatPath('direct', pair)
 }
 
 const firefox: LongRun = {
@@ -63,11 +63,11 @@ const firefox: LongRun = {
       stack.adopt(await firefoxPage(browser.url), (page) => page.close())
 
     try {
-      const ada = await callerIn(await newFirefox())
+      const ada = await createCaller(await newFirefox())
       for (const other of ['Chromium', 'Firefox']) {
         const pair = [
           ada,
-          await callerIn(await (other === 'Firefox' ? newFirefox() : browser.page())),
+          await createCaller(await (other === 'Firefox' ? newFirefox() : browser.page())),
         ]
 
         for (const via of ['direct', 'relay'] as const) {
@@ -76,10 +76,10 @@ const firefox: LongRun = {
             await caller('join', edge.url, `${other}-${via}`, { relayOnly })
           }
 
-          await chatsBy(via, pair)
+          await checkChatPath(via, pair)
           print(`Firefox with ${other}, ${via}: chat works`)
           await Promise.all(pair.map((caller) => caller('share')))
-          await (relayOnly ? Promise.all(pair.map(asksForTurn)) : keepsFlowing(pair))
+          await (relayOnly ? Promise.all(pair.map(waitForNoTurnReport)) : keepsFlowing(pair))
           print(
             relayOnly
               ? '  the call asks for TURN'
@@ -121,7 +121,7 @@ async function survivesRestart(pair: readonly Caller[], restarting: Caller): Pro
   // The old path carries media until the new one is chosen, so an earlier measurement would prove
   // nothing.
   await sleep(2 * CANDIDATE_DELAY_MS)
-  await Promise.all(pair.map((caller) => flowsTo(caller)))
+  await Promise.all(pair.map((caller) => waitForMedia(caller)))
 }
 
 /**
@@ -138,7 +138,7 @@ const restarts: LongRun = {
     const counts: Record<string, number> = {}
 
     try {
-      const Firefox = await callerIn(
+      const Firefox = await createCaller(
         stack.adopt(await firefoxPage(browser.url), (page) => page.close()),
       )
       const page = await browser.page()
@@ -147,7 +147,7 @@ const restarts: LongRun = {
       // then never overtake its candidates.
       await page.context().grantPermissions(['camera', 'microphone'])
 
-      const Chromium = await callerIn(page)
+      const Chromium = await createCaller(page)
       for (const [name, first, second] of [
         ['Chromium', Chromium, Firefox],
         ['Firefox', Firefox, Chromium],
@@ -158,9 +158,9 @@ const restarts: LongRun = {
         }
 
         await first('share', SMALL_VIDEO)
-        await flowsTo(second)
+        await waitForMedia(second)
         await second('share', SMALL_VIDEO)
-        await flowsTo(first)
+        await waitForMedia(first)
         await Chromium('delayCandidates', CANDIDATE_DELAY_MS)
 
         let survived = 0
@@ -202,7 +202,7 @@ const people: LongRun = {
     const callers: Caller[] = []
     try {
       while (callers.length < size) {
-        const caller = await callerIn(await browser.page())
+        const caller = await createCaller(await browser.page())
         await caller('join', edge.url, 'call')
         await caller('share')
 
@@ -210,8 +210,8 @@ const people: LongRun = {
           continue
         }
 
-        await Promise.all(callers.map((each) => flowsTo(each, callers.length - 1)))
-        const videos = (await Promise.all(callers.map(videoAt))).flat()
+        await Promise.all(callers.map((each) => waitForMedia(each, callers.length - 1)))
+        const videos = (await Promise.all(callers.map(measureVideo))).flat()
         const range = (field: keyof (typeof videos)[number]) =>
           [Math.min, Math.max].map((pick) => pick(...videos.map((video) => video[field]))).join('–')
         print(

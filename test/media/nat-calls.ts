@@ -4,14 +4,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { edge, type Lab, natlab } from '../nat/lab.ts'
 import {
-  asksForTurn,
   type Caller,
-  callerIn,
-  chatsBy,
+  checkChatPath,
+  createCaller,
   eventually,
-  flowsTo,
-  reportsBlocked,
-  videoAt,
+  measureVideo,
+  waitForMedia,
+  waitForNoTurnReport,
+  waitUntilBlocked,
 } from './caller.ts'
 
 type Print = (line: string) => void
@@ -19,7 +19,7 @@ type Print = (line: string) => void
 async function enter(lab: Lab, client: string): Promise<Caller> {
   const page = await lab.page(client)
   await page.context().grantPermissions(['camera', 'microphone'])
-  const caller = await callerIn(page)
+  const caller = await createCaller(page)
   await caller('join', edge, 'call')
 
   return caller
@@ -27,7 +27,7 @@ async function enter(lab: Lab, client: string): Promise<Caller> {
 
 async function timeFlow(event: string, pair: readonly Caller[], print: Print): Promise<void> {
   const startedMs = performance.now()
-  await Promise.all(pair.map((caller) => flowsTo(caller)))
+  await Promise.all(pair.map((caller) => waitForMedia(caller)))
   print(
     `${event}: sound and pictures flow both ways after ${Math.round(performance.now() - startedMs)} ms`,
   )
@@ -59,7 +59,7 @@ export async function callWithWrongSecret(lab: Lab, print: Print): Promise<strin
   const pair = await Promise.all([enter(lab, 'ada'), enter(lab, 'bob')])
   await pair[0]('share')
 
-  await Promise.all(pair.map((caller) => reportsBlocked(caller, 'turn-unreachable')))
+  await Promise.all(pair.map((caller) => waitUntilBlocked(caller, 'turn-unreachable')))
   print('both the sender and the receiver learn that TURN does not work')
   return []
 }
@@ -67,8 +67,8 @@ export async function callWithWrongSecret(lab: Lab, print: Print): Promise<strin
 export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]> {
   const pair = await callAndMove(lab, print)
   await move('bob', 'port-restricted')
-  await Promise.all(pair.map(asksForTurn))
-  await chatsBy('relay', pair)
+  await Promise.all(pair.map(waitForNoTurnReport))
+  await checkChatPath('relay', pair)
   print('Bob moves to a port-restricted NAT: an event asks for TURN, and chat takes the relay')
   await move('bob', 'full-cone')
   await timeFlow('Bob moves to a full-cone NAT', pair, print)
@@ -99,10 +99,10 @@ export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> 
 
   await natlab('netem', 'eve', `rate=${SLOW_KBITS}`)
   await ada('share')
-  await Promise.all([flowsTo(bob), flowsTo(eve)])
+  await Promise.all([waitForMedia(bob), waitForMedia(eve)])
   await sleep(ADAPT_MS)
 
-  const [[fast], [slow]] = await Promise.all([videoAt(bob), videoAt(eve)])
+  const [[fast], [slow]] = await Promise.all([measureVideo(bob), measureVideo(eve)])
   print(`no limit: ${JSON.stringify(fast)}\n${SLOW_KBITS} kbit/s: ${JSON.stringify(slow)}`)
   return [
     ...((slow?.perSecond ?? 0) < 5 ? ['the video stalls on the slow connection'] : []),

@@ -121,7 +121,6 @@ export class PartialFile {
       const hint = 'Use `file.stream()` for files that do not fit into memory.'
       throw new WaypostError('storage-failed', problem, { cause, hint })
     })
-      })
 
     await this.#writing
     await this.#store?.storage
