@@ -696,14 +696,8 @@ function summarizeLink(link: LinkStatus): Status['links'][number] {
   }
 }
 
-function buildReport({
-  parts,
-  links,
-  rooms,
-  streams,
-  features,
-  drops,
-}: WaypostClient): ClientReport {
+function buildReport(client: WaypostClient): ClientReport {
+  const { parts, links, rooms, streams, features, drops } = client
   const { identity, edges, network, suite } = parts
   return {
     version: VERSION,

@@ -45,11 +45,8 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   update()
 }
 
-function* listFacts({
-  api,
-  rooms,
-  parts,
-}: WaypostClient): Iterable<[subject: string, fact: string]> {
+function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: string]> {
+  const { api, rooms, parts } = client
   const status = api.status()
   const { online, transport } = status
   const report = status.report as ClientReport

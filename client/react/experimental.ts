@@ -15,19 +15,20 @@ type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 /** The details of an agreement that `useAgreement` returns beside it. */
 type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
-const AGREEMENTS: HandleKind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> =
-  {
-    async open(scope, _, options) {
-      const code = await loadCode(() => import('../agreement/index.ts'))
-      return code.openAgreement(scope, options)
-    },
-    watch: (agreement, changed) => [
-      agreement.on('state', changed),
-      agreement.on('decision', changed),
-    ],
-    read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
-    isReadableWhenClosed: true,
-  }
+type AgreementKind = HandleKind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails>
+
+const AGREEMENTS: AgreementKind = {
+  async open(scope, _, options) {
+    const code = await loadCode(() => import('../agreement/index.ts'))
+    return code.openAgreement(scope, options)
+  },
+  watch: (agreement, changed) => [
+    agreement.on('state', changed),
+    agreement.on('decision', changed),
+  ],
+  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
+  isReadableWhenClosed: true,
+}
 
 /**
  * Opens the agreement of a room, or that of the network, while the component is mounted. Read its

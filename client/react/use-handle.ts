@@ -59,6 +59,7 @@ const IDENTIFYING_OPTIONS = [
  * render.
  */
 const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
+
 type UntypedOptions = Record<string, ((...args: unknown[]) => unknown) | undefined>
 
 export function useHandle<

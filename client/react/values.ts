@@ -116,11 +116,11 @@ function isEqual(one: unknown, other: unknown): boolean {
     return one.getTime() === other.getTime()
   }
 
-  if (
-    !isArrayOrPlainObject(one) ||
-    !isArrayOrPlainObject(other) ||
-    Array.isArray(one) !== Array.isArray(other)
-  ) {
+  if (!isArrayOrPlainObject(one) || !isArrayOrPlainObject(other)) {
+    return false
+  }
+
+  if (Array.isArray(one) !== Array.isArray(other)) {
     return false
   }
 

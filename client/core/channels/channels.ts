@@ -47,6 +47,7 @@ const WAITING_BYTES_MAX = 64 * MIB
  * first used it.
  */
 const CHANNEL_BYTES = 8_192
+
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()

@@ -627,12 +627,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   #encodePresence(): Uint8Array {
-    const update = {
-      kind: 'presence',
-      version: this.#presenceVersion,
-      presence: this.#presence,
-    } as const
-    return encodeMessage(this.room, update)
+    const version = this.#presenceVersion
+    return encodeMessage(this.room, { kind: 'presence', version, presence: this.#presence })
   }
 
   #sendPresence(member: string, as: 'datagram' | 'message'): void {
