@@ -518,7 +518,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
   }
 
   /** Returns the peer id of the user's most recent link. */
-  #findPeerOfUser(user: To): string | undefined {
+  #findPeerOfUser(user: To): Endpoint['id'] | undefined {
     const links = [...this.links.all.values()]
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
   }
