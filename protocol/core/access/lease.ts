@@ -63,7 +63,7 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
 export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: AccessNeed): Lease {
   let denied: number = isReadOnly(access, need) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED)) {
-    const lacksRight = access.rights !== undefined && !access.rights.includes(right as Right)
+    const lacksRight = access.rights?.includes(right as Right) === false
     if (lacksRight) {
       denied |= bit
     }

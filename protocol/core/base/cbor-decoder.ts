@@ -130,6 +130,7 @@ function readMap(from: Reader, size: number, depth: number): Map<unknown, unknow
 /** Reads the value after a tag, and converts it to the class that the tag stands for. */
 function readTagged(from: Reader, tag: number, depth: number): unknown {
   const head = from.u8()
+
   // A Map has the layout of an object, but its keys may be of any type.
   if (tag === MAP && head >> 5 === OBJECT && depth < DEPTH_MAX) {
     return readMap(from, readCount(from, head), depth)

@@ -97,7 +97,7 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
           ),
         }
       } catch {
-        // Both algorithms throw if their half of the public key is invalid.
+        // ML-KEM throws if its half of the public key is invalid.
         return undefined
       }
     },

@@ -95,6 +95,7 @@ export class LineSplitter {
 
   push(text: string): readonly string[] {
     const lines = text.split('\n')
+
     // The first piece completes the buffered line, and the last piece begins a new one.
     lines[0] = this.#partialLine + lines[0]
     this.#partialLine = lines.pop() ?? ''

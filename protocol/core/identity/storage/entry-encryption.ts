@@ -44,6 +44,7 @@ export async function entryEncryption(
   storageKey: Uint8Array,
 ): Promise<EntryEncryption> {
   const { hash, random } = suite
+
   // Keys and values are encrypted under separate keys, which both derive from the storage key.
   const importKey = async (label: Uint8Array, algorithm: object, ...usages: string[]) => {
     const bytes = await hash.expand(storageKey, label, SIZES.aeadKey)

@@ -146,6 +146,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     for (const answer of this.#answers.values()) {
       times.push(answer.dueAtMs)
     }
+
     // A session's expiry matters only if we can start a handshake, and are not already due to.
     if (this.#paths.newestRelay !== undefined && !this.#isSessionStale) {
       times.push(this.#sessionExpiresAtMs)
