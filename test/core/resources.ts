@@ -38,7 +38,7 @@ export const ROOM_OUTBOX: Resources = [
 
 export const ROOM_INBOX: Resources = ['#stuck', '#waitingBytes']
 
-export const MEMBERSHIP: Resources = ['#held', '#heldBytes', '#awaited']
+export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaited']
 
 const CHANNELS: Resources = [
   'unsent',

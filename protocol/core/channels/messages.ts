@@ -1,5 +1,8 @@
 // The messages of channels. Each one is decoded once, here, and all other layers work with its
 // named fields. WIRE.md shows the encodings under "Messages of channels".
+//
+// A message is a sequence of CBOR values: its optional position, the room's name, and then the
+// fields of its kind.
 
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../base/cbor.ts'
@@ -73,6 +76,7 @@ export function encodeMessage(room: string, body: MessageBody): Uint8Array {
   return encodeCbor([room, ...wireValues(body)], description)
 }
 
+/** Lists a message's fields in their order on the wire. Unused trailing fields are left out. */
 function wireValues(body: MessageBody): readonly unknown[] {
   switch (body.kind) {
     case 'message':
@@ -178,8 +182,11 @@ export function messageId(
 ): Uint8Array {
   const id = randomBytes.slice()
   const flags = (isForAllEndpoints ? FOR_ALL_ENDPOINTS : 0) | (wantsReceipt ? WANTS_RECEIPT : 0)
+
+  // The flags replace two of the random bits.
   id[0] = ((id[0] ?? 0) << 2) | flags
 
+  // The time is a big-endian integer of six bytes.
   let remaining = sentAtMs
   for (let index = MESSAGE_ID_BYTES - 1; index >= SENT_AT_OFFSET; index--) {
     id[index] = remaining % 256

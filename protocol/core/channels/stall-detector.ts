@@ -26,8 +26,10 @@ export type StallInput =
 export type StallEffect =
   /** Asks for the state of the transfer's stream. The host answers at once. */
   | { readonly kind: 'inspect' }
+  /** Asks the host to find out whether the peer still responds. */
   | { readonly kind: 'probe' }
   | { readonly kind: 'peerLeft' }
+  /** The transfer has failed. */
   | { readonly kind: 'stalled'; readonly forMs: number }
 
 /** Watches one step of a transfer. */
@@ -60,10 +62,12 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
         return [{ kind: 'inspect' }]
 
       case 'inspected':
-        return input.hasPeerLeft ? [{ kind: 'peerLeft' }] : this.#tick(input.progressAtMs, nowMs)
+        return input.hasPeerLeft
+          ? [{ kind: 'peerLeft' }]
+          : this.#checkProgress(input.progressAtMs, nowMs)
 
       case 'probed':
-        return this.#probed(input.isAnswered)
+        return this.#handleProbeResult(input.isAnswered)
     }
   }
 
@@ -75,7 +79,7 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
     this.#wakeAtMs = Math.min(nowMs + TICK_MS, this.#deadlineMs)
   }
 
-  #tick(progressAtMs: number, nowMs: number): StallEffect[] {
+  #checkProgress(progressAtMs: number, nowMs: number): StallEffect[] {
     if (progressAtMs > this.#progressAtMs) {
       this.#progressAtMs = progressAtMs
       this.#idleMs = 0
@@ -86,7 +90,10 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
     }
 
     this.#scheduleTick(nowMs)
-    if (this.#timeoutMs !== undefined || this.#isProbing) {
+
+    // A strict timeout needs no probes, and the idle time stands still while one is unanswered.
+    const isStrict = this.#timeoutMs !== undefined
+    if (isStrict || this.#isProbing) {
       return []
     }
 
@@ -96,9 +103,10 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
     return this.#isProbing ? [{ kind: 'probe' }] : []
   }
 
-  #probed(isAnswered: boolean): StallEffect[] {
+  #handleProbeResult(isAnswered: boolean): StallEffect[] {
     this.#isProbing = false
 
+    // The peer is unreachable, so this is an outage, and the count begins again.
     if (!isAnswered) {
       this.#idleMs = 0
       return []

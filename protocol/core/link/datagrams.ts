@@ -7,8 +7,8 @@ import * as t from '../base/basic-codecs.ts'
 const numbered = { number: t.u32, data: t.rest }
 
 /**
- * The contents of a `linkDatagram` frame on a direct path. A `report` asks for this number of
- * copies from now on.
+ * The contents of a `linkDatagram` frame on a direct path. A `copy` repeats the `original` with the
+ * same number. With a `report`, the receiver asks for this many copies of each from now on.
  */
 export const DATAGRAM = t.union({
   original: numbered,
@@ -31,6 +31,7 @@ export interface Repeater {
   receive(datagram: Datagram): Unpacked
 }
 
+/** Decodes a received datagram. Without a repeater, only originals yield data. */
 export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): Unpacked {
   const datagram = t.tryDecode(DATAGRAM, bytes)
   if (datagram === undefined) {

@@ -1,4 +1,7 @@
 // Limits of a link: message and window sizes, timeouts, and when it switches paths.
+//
+// A *link* is the reliable connection between two endpoints. It uses one of two *paths*, a direct
+// connection or the relay, and has several *lanes*, each with its own order and window.
 
 import { KIB, MIB } from '../base/units.ts'
 import type { Repeater } from './datagrams.ts'
@@ -43,9 +46,11 @@ export const LINK_TTL_MS = 300_000
 export interface LinkSettings {
   readonly queueMessagesMax: number
   readonly messageTtlMs: number
+  /** How strongly the queue favours messages of a higher priority. */
   readonly priorityRatio?: number
   /** Undefined until configured, so that its default loads with the code for direct connections. */
   readonly pingIntervalMs?: number
+  /** Whether critical messages are sent over both paths. */
   readonly redundancy?: 'auto' | 'off'
   /** Creates the error correction of a direct path. Without it, datagrams are sent once. */
   readonly repeater?: (() => Repeater) | undefined

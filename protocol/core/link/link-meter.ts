@@ -34,10 +34,13 @@ type Via = 'direct' | 'relay'
 
 export class LinkMeter {
   #reliability: number | undefined
+  /** How many messages have been delivered or have failed. */
   #messages = 0
   readonly #kbps: { [via in Via]?: number } = {}
+  /** The size of the messages that have been sent and have no outcome yet. */
   #pendingBytes = 0
-  #interval = { sinceMs: 0, bytes: 0, peakBytes: 0 }
+  /** The current interval: its start, the bytes acknowledged in it, and its largest backlog. */
+  #interval = { sinceMs: 0, acknowledgedBytes: 0, peakBytes: 0 }
 
   qualityOn(via: Via | undefined): LinkQuality {
     return { bandwidthKbps: via && this.#kbps[via], reliability: this.#reliability }
@@ -45,7 +48,7 @@ export class LinkMeter {
 
   sent(bytes: number, nowMs: number): void {
     if (this.#pendingBytes === 0) {
-      this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: 0 }
+      this.#interval = { sinceMs: nowMs, acknowledgedBytes: 0, peakBytes: 0 }
     }
 
     this.#pendingBytes += bytes
@@ -80,19 +83,21 @@ export class LinkMeter {
   }
 
   #updateBandwidth(via: Via, bytes: number, nowMs: number): void {
-    this.#interval.bytes += bytes
+    this.#interval.acknowledgedBytes += bytes
 
-    const { sinceMs, peakBytes, bytes: acknowledgedBytes } = this.#interval
+    const { sinceMs, peakBytes, acknowledgedBytes } = this.#interval
     const elapsedMs = nowMs - sinceMs
-    if (this.#pendingBytes > 0 && elapsedMs < INTERVAL_MS) {
+    const isStillBusy = this.#pendingBytes > 0
+    if (isStillBusy && elapsedMs < INTERVAL_MS) {
       return
     }
 
     if (peakBytes >= BACKLOG_BYTES) {
+      // Bits per millisecond are kilobits per second.
       const sampleKbps = (8 * acknowledgedBytes) / Math.max(1, elapsedMs)
       this.#kbps[via] = smoothed(this.#kbps[via], sampleKbps)
     }
 
-    this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: this.#pendingBytes }
+    this.#interval = { sinceMs: nowMs, acknowledgedBytes: 0, peakBytes: this.#pendingBytes }
   }
 }

@@ -8,6 +8,9 @@
 // path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from
 // 0 again. README.md has the details.
 //
+// The host accepts or rejects each application message that it is given. That decision is its
+// *verdict*, and the acknowledgement carries it back to the sender.
+//
 // Invariants
 // 1. A message is delivered at most once per epoch, in the order of its lane.
 // 2. Unacknowledged fragments are retained, and are resent when the path changes or after a
@@ -16,7 +19,6 @@
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
 // 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
 
-import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -29,11 +31,21 @@ import {
   type LinkFrame,
   tryDecode,
 } from '../wire/frames.ts'
+import type {
+  ChannelName,
+  LinkEffect,
+  LinkInput,
+  LinkOptions,
+  ReadPosition,
+  Ticket,
+} from './host-interface.ts'
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'
-import { type Gate, SendingLane } from './sender.ts'
+import { SendingLane } from './sender.ts'
+
+export type { ChannelName, LinkEffect, LinkInput, ReadPosition, Ticket } from './host-interface.ts'
 
 /**
  * The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause
@@ -51,120 +63,12 @@ const STREAMS_ACK_SPACING_MS = 40
  */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
-/**
- * A direct path has one channel for datagrams, and two ordered channels so that large data does not
- * delay small messages.
- */
-export type ChannelName = 'control' | 'bulk' | 'gossip'
-
 const CHANNEL_BY_LANE = {
   replies: 'control',
   control: 'control',
   streams: 'bulk',
   service: 'control',
 } as const
-
-export type LinkInput =
-  | {
-      readonly kind: 'send'
-      readonly token: number
-      readonly lane: Lane
-      readonly data: Uint8Array
-      readonly deadlineMs: number
-      readonly priority?: Priority
-      readonly gate?: Gate | undefined
-    }
-  | { readonly kind: 'cancel'; readonly token: number }
-  | { readonly kind: 'datagram'; readonly data: Uint8Array }
-  | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
-  /**
-   * `roundTripMs` was measured by the handshake, and sets the first timeout of the messages that
-   * have waited for it.
-   */
-  | { readonly kind: 'pathUp'; readonly path: 'relay'; readonly roundTripMs?: number | undefined }
-  /**
-   * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring
-   * code is downloaded only when a link first gets a direct path.
-   */
-  | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
-  | { readonly kind: 'pathDown'; readonly path: PathName }
-  /**
-   * The host's decision about a received message. The application will get the message unless
-   * `rejection` is set.
-   */
-  | {
-      readonly kind: 'verdict'
-      readonly ticket: Ticket
-      readonly rejection?: Rejection | undefined
-    }
-  /** The application has consumed a message of this size. */
-  | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
-  | { readonly kind: 'abandon' }
-  | { readonly kind: 'wake' }
-
-export type LinkEffect =
-  | {
-      readonly kind: 'transmit'
-      readonly path: PathName
-      readonly channel: ChannelName
-      /** The frame's bytes in several parts, to avoid a copy. */
-      readonly frame: readonly Uint8Array[]
-    }
-  | {
-      readonly kind: 'deliver'
-      readonly lane: Lane
-      readonly data: Uint8Array
-      readonly via: PathName
-      readonly ticket: Ticket
-    }
-  | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
-  | {
-      readonly kind: 'settled'
-      readonly token: number
-      readonly outcome: 'acknowledged'
-      readonly via: PathName
-    }
-  | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
-  | { readonly kind: 'rejected'; readonly token: number; readonly reason: Rejection }
-  /** The value of `isDirectAlive` has changed. */
-  | { readonly kind: 'directChanged' }
-  | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
-  /** The direct path is open but unresponsive, and may need an ICE restart. */
-  | { readonly kind: 'directSilent' }
-  /**
-   * Messages on the relay have been unacknowledged for a long time, so the peer may be unable to
-   * decrypt them.
-   */
-  | { readonly kind: 'unanswered' }
-  /** The direct path has started or resumed working. */
-  | { readonly kind: 'directResponsive' }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-
-/** Identifies a received message. */
-export interface Ticket {
-  readonly lane: Lane
-  readonly epoch: number
-  readonly seq: number
-}
-
-/**
- * The position up to which a link has received each lane. If the link is later recreated,
- * the new link uses this position to discard duplicates that the peer resends.
- */
-export interface ReadPosition {
-  readonly epoch: number
-  readonly lanes: Readonly<Record<Lane, Acknowledgement | undefined>>
-}
-
-export interface LinkOptions {
-  /**
-   * If true, messages on the `control` and `replies` lanes are acknowledged only after the host's
-   * `verdict`.
-   */
-  readonly needsVerdicts?: boolean
-  readonly resumeAt?: ReadPosition | undefined
-  readonly settings?: PrioritySettings
-}
 
 const LANES = Object.keys(LANE) as readonly Lane[]
 
@@ -197,6 +101,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #direct: PathHealth | undefined
   #isRelayUp = false
   #relayRoundTripMs: number | undefined
+  /** The path that messages take now. Undefined while neither is up. */
   #path: PathName | undefined
   /** The lanes with a pending acknowledgement, each with the path on which to send it. */
   readonly #pendingAcks = new Map<Lane, PathName>()
@@ -284,13 +189,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
     this.#effects = []
     this.#expectsVerdict = false
-    this.#receive(input, nowMs)
+    this.#dispatch(input, nowMs)
     this.#advance(nowMs)
 
     return this.#effects
   }
 
-  #receive(input: LinkInput, nowMs: number): void {
+  #dispatch(input: LinkInput, nowMs: number): void {
     switch (input.kind) {
       case 'send':
         return this.#enqueue(input)
@@ -317,7 +222,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#applyVerdict(input.ticket, input.rejection)
 
       case 'consumed':
-        return this.#consumed(input.lane, input.bytes)
+        return this.#reopenWindow(input.lane, input.bytes)
 
       case 'abandon':
         return this.#abandon()
@@ -329,7 +234,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Runs after every input to choose the path, expire messages, and send whatever is due. */
   #advance(nowMs: number): void {
-    if (this.#direct?.check(nowMs)) {
+    const hasGoneSilent = this.#direct?.check(nowMs)
+    if (hasGoneSilent) {
       this.#emit({ kind: 'directSilent' })
     }
 
@@ -397,7 +303,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #receiveFrame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    if (this.#direct?.received(path, frame, nowMs)) {
+    const hasBecomeResponsive = this.#direct?.received(path, frame, nowMs)
+    if (hasBecomeResponsive) {
       this.#emit({ kind: 'directResponsive' })
     }
 
@@ -425,6 +332,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
+  /** On the direct path, datagrams are wrapped for error correction (datagrams.ts). */
   #receiveDatagram(frame: FrameOf<'linkDatagram'>, path: PathName): void {
     if (path === 'relay') {
       return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
@@ -441,11 +349,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #receiveData(frame: LinkDataFrame, path: PathName): void {
+    // `base` is the sender's oldest unacknowledged fragment, so it cannot be after this one.
     if (frame.base > frame.seq) {
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
 
-    const receiving = this.#receivingFor(frame.epoch)
+    const receiving = this.#stateForEpoch(frame.epoch)
     if (receiving === undefined) {
       return this.#emit({ kind: 'drop', reason: 'stale' })
     }
@@ -487,7 +396,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /**
    * A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale.
    */
-  #receivingFor(epoch: number): ReceivingEpoch | undefined {
+  #stateForEpoch(epoch: number): ReceivingEpoch | undefined {
     if (this.#receiving !== undefined && epoch < this.#receiving.epoch) {
       return undefined
     }
@@ -500,6 +409,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return this.#receiving
   }
 
+  /** Settles the messages that an acknowledgement covers, and measures the round trip. */
   #receiveAck(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
     if (frame.epoch !== this.#epoch) {
       return this.#emit({ kind: 'drop', reason: 'stale' })
@@ -522,6 +432,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
     for (const { message, seq, via } of settled) {
+      // A message that has timed out or was cancelled is not reported again.
       if (message.expired) {
         continue
       }
@@ -549,6 +460,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   // ---- acknowledging ----------------------------------------------------------------------------
+  //
+  // Data, a verdict or a reopened window marks its lane as needing an acknowledgement. One
+  // acknowledgement covers everything so far, so they are spaced out rather than sent for each
+  // fragment.
 
   #applyVerdict({ epoch, lane, seq }: Ticket, rejection: Rejection | undefined): void {
     if (epoch !== this.#receiving?.epoch) {
@@ -560,7 +475,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /** Frees part of the receive window. */
-  #consumed(lane: Lane, bytes: number): void {
+  #reopenWindow(lane: Lane, bytes: number): void {
     const unread = this.#unread[lane]
     unread.bytes = Math.max(0, unread.bytes - bytes - LINK_OVERHEAD_BYTES)
 
@@ -656,15 +571,17 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #sendFragments(sending: SendingLane, nowMs: number): void {
     const epoch = this.#epoch
     const { windowBytesMax } = this
+
+    // Streams are slower to leave a silent direct path, because they would resend a whole window.
     const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
     const path = staysDirect ? 'webrtc' : this.#path
 
-    const moved = sending.moveTo(epoch, path, windowBytesMax, nowMs)
+    const framesForNewPath = sending.moveTo(epoch, path, windowBytesMax, nowMs)
     if (path === undefined) {
       return
     }
 
-    for (const frame of moved) {
+    for (const frame of framesForNewPath) {
       this.#transmitData(path, frame, nowMs)
     }
 

@@ -27,7 +27,10 @@ export const PATH_PING_MS = 2_000
 const PATH_IDLE_AFTER_MS = 10_000
 /** The ping interval of an idle path. Many NATs forget a UDP mapping after 30 seconds. */
 const PATH_IDLE_PING_MS = 25_000
-/** The polite side waits this much longer, so that one ping and its pong serve both sides. */
+/**
+ * One side of an idle path (the *polite* one) waits this much longer, so that the other side's ping
+ * and its pong serve both.
+ */
 const POLITE_DELAY_MS = 2_000
 /** A path that has lost more of its recent pings is watched until that estimate has fallen. */
 const IDLE_LOSS_MAX = 0.1
@@ -81,7 +84,7 @@ export class PathHealth {
   #activeAtMs = 0
   #isIdle = false
   /** When the path last stopped being idle. */
-  #wokeAtMs = 0
+  #idleEndedAtMs = 0
   /** The token of the last ping. */
   #pingToken = 0
   /** When we sent the oldest data or ping that is still unanswered. */
@@ -94,18 +97,21 @@ export class PathHealth {
    * How often the path has gone silent in quick succession. Each occurrence doubles its probation
    * period.
    */
-  #relapses = 0
+  #recentSilences = 0
   /** A path counts as alive from the moment it opens, before anything has arrived on it. */
   #hasAnswered = false
   #roundTripMs: number | undefined
   #jitterMs = 0
   /** The token of the last ping, until it is answered. */
   #pendingPing: number | undefined
+  /** The moving average of the fraction of pings that were lost. */
   #loss = 0
   /** True once a message has taken both paths. */
-  #hasCopied = false
+  #hasUsedBothPaths = false
+  /** True if the next ping should be sent at once. */
   #isPingDue = false
   #datagramsSent = 0
+  /** Sends extra copies of datagrams, if the application has enabled that. */
   #repeater: Repeater | undefined
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
@@ -140,7 +146,7 @@ export class PathHealth {
       return undefined
     }
 
-    return this.#isIdle ? nowMs : Math.max(this.#receivedAtMs, this.#wokeAtMs)
+    return this.#isIdle ? nowMs : Math.max(this.#receivedAtMs, this.#idleEndedAtMs)
   }
 
   /** Returns to the short ping interval, because the path is in use or may have broken. */
@@ -159,6 +165,7 @@ export class PathHealth {
       return this.#choice.path
     }
 
+    // A silent or recovering direct path is used only if there is no relay.
     return relay ?? (this.up ? 'webrtc' : undefined)
   }
 
@@ -167,7 +174,8 @@ export class PathHealth {
    * relay.
    */
   keepsStreams(nowMs: number): boolean {
-    const isWithinTimeout = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
+    const unansweredSinceMs = this.#unansweredSinceMs ?? nowMs
+    const isWithinTimeout = nowMs < unansweredSinceMs + STREAMS_SILENCE_MS
     return this.#hasAnswered && this.#choice.path === 'webrtc' && isWithinTimeout
   }
 
@@ -184,6 +192,9 @@ export class PathHealth {
   }
 
   // ---- events on the link -----------------------------------------------------------------------
+  //
+  // The link reports what it sends and receives. Sending data or a ping starts a wait for the
+  // response, and the timers below declare the path silent if that wait lasts too long.
 
   /** The path is used at once, because opening it has taken a round trip on it. */
   opened(nowMs: number): void {
@@ -198,7 +209,7 @@ export class PathHealth {
     this.#receivedAtMs = nowMs
     this.#awaitingSinceMs = undefined
     this.#hasAnswered = false
-    this.#relapses = 0
+    this.#recentSilences = 0
     this.#pendingPing = undefined
     this.#loss = 0
   }
@@ -227,12 +238,14 @@ export class PathHealth {
       this.#unansweredSinceMs = undefined
     }
 
-    if (this.#state.kind !== 'silent' && this.#hasAnswered) {
+    const wasAlreadyResponsive = this.#state.kind !== 'silent' && this.#hasAnswered
+    if (wasAlreadyResponsive) {
       return false
     }
 
+    // A path that has worked and then failed is put on probation. A new one is trusted at once.
     if (this.#hasAnswered) {
-      const probationMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
+      const probationMs = backoffMs(this.#recentSilences - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
       this.#state = { kind: 'proving', untilMs: nowMs + probationMs }
     } else {
       this.#state = { kind: 'alive', sinceMs: nowMs }
@@ -242,6 +255,7 @@ export class PathHealth {
     return true
   }
 
+  /** Records an outgoing frame. Only data is acknowledged, so only data starts a wait. */
   sent(path: PathName, frame: Frame, nowMs: number): void {
     this.#recordTraffic(frame, nowMs)
 
@@ -279,13 +293,14 @@ export class PathHealth {
 
     // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
     // the direct path from looking silent.
-    if (this.#hasCopied && this.#pendingPing === undefined) {
+    if (this.#hasUsedBothPaths && this.#pendingPing === undefined) {
       this.#isPingDue = this.#awaitingSinceMs !== undefined
     }
 
     this.#choice.answeredOnRelay(nowMs, hasMoreInFlight)
   }
 
+  /** Updates the smoothed round-trip time and its variation, as TCP does (RFC 6298). */
   measured(roundTripMs: number): void {
     const known = this.#roundTripMs
     if (known !== undefined) {
@@ -327,6 +342,7 @@ export class PathHealth {
       this.#state = { kind: 'alive', sinceMs: nowMs }
     }
 
+    // Streams measure the silence from the first unanswered frame, across changes of state.
     this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#awaitingSinceMs
 
     const wasWorking = state.kind === 'alive' || state.kind === 'proving'
@@ -335,10 +351,11 @@ export class PathHealth {
     }
 
     const wasSteady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
-    this.#relapses = wasSteady ? 1 : this.#relapses + 1
+    this.#recentSilences = wasSteady ? 1 : this.#recentSilences + 1
     this.#state = { kind: 'silent' }
     this.#awaitingSinceMs = undefined
 
+    // A path that fails its probation has been reported already.
     return state.kind === 'alive'
   }
 
@@ -352,6 +369,7 @@ export class PathHealth {
     const directMs = isMeasured ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
+      // `PathChoice` wants to compare the paths, so the same ping goes over both.
       this.#awaitingSinceMs ??= nowMs
       return PATHS.map((path) => ({ path, token }))
     }
@@ -383,13 +401,14 @@ export class PathHealth {
    * still there.
    */
   #updateIdle(isRelayUp: boolean, nowMs: number): void {
-    if (this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
+    const needsWatching = this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX
+    if (needsWatching) {
       this.markActive(nowMs)
     }
 
     const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#idleOptions.isHeld?.()
     if (this.#isIdle && !isIdle) {
-      this.#wokeAtMs = nowMs
+      this.#idleEndedAtMs = nowMs
     }
 
     this.#isIdle = isIdle
@@ -423,6 +442,7 @@ export class PathHealth {
     return Math.min(silentMs, this.#awaitingSinceMs + ONE_WAY_SILENCE_MS)
   }
 
+  /** A path in doubt is pinged often. A healthy one is pinged only when nothing arrives on it. */
   #nextPingMs(): number {
     const { kind } = this.#state
     if (this.#isPingDue) {
@@ -441,6 +461,9 @@ export class PathHealth {
   }
 
   // ---- redundancy -------------------------------------------------------------------------------
+  //
+  // There are two kinds: datagrams can be repeated on the direct path, and critical messages can be
+  // sent over both paths.
 
   /** Returns what to send on the direct path for one datagram. */
   pack(data: Uint8Array, nowMs: number): Uint8Array[] {
@@ -474,7 +497,8 @@ export class PathHealth {
   redundantCopies(sending: SendingLane, epoch: number): LinkDataFrame[] {
     const { inFlight, lane, bytesInFlight } = sending
     const message = inFlight.at(inFlight.length - 1)?.message
-    if (lane !== 'control' || message?.priority !== 'critical' || !this.up) {
+    const isApplicationLane = lane === 'control'
+    if (!isApplicationLane || message?.priority !== 'critical' || !this.up) {
       return []
     }
 
@@ -483,7 +507,7 @@ export class PathHealth {
       return []
     }
 
-    this.#hasCopied = true
+    this.#hasUsedBothPaths = true
 
     // Walk back to the last fragment that has already been sent twice.
     const copies: LinkDataFrame[] = []

@@ -4,6 +4,9 @@
 // On lanes that carry application messages, the host accepts or rejects each message. We call that
 // decision its *verdict*. A message is not acknowledged until it has a verdict, and the
 // acknowledgement lists the messages that were rejected.
+//
+// A *lane* is one ordered sequence of messages within a link. Each frame carries the sender's
+// `base`: the sequence number of its oldest unacknowledged fragment.
 
 import { concat } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -50,6 +53,7 @@ export interface ReceivedMessage {
 export type ReceiveResult = { readonly messages: ReceivedMessage[]; readonly drop?: DropReason }
 
 export interface Acknowledgement {
+  /** All fragments before this sequence number are acknowledged. */
   readonly next: number
   readonly rejected: readonly RejectedMessage[]
 }
@@ -87,6 +91,7 @@ export class ReceivingLane {
     this.#needsVerdicts = needsVerdicts
   }
 
+  /** Covers everything up to the first message without a verdict, as far as its rejections fit. */
   get acknowledgement(): Acknowledgement {
     const [firstUndecided] = this.#undecided
     const decidedUntil = firstUndecided ?? this.#next
@@ -104,12 +109,14 @@ export class ReceivingLane {
     return this.#undecided.size > 0
   }
 
+  /** Records the host's verdict. Without a `reason`, the message is accepted. */
   decide(seq: number, reason: Rejection | undefined): void {
     if (this.#undecided.delete(seq) && reason !== undefined) {
       this.#rejected.push({ seq, reason })
     }
   }
 
+  /** How many more bytes the sender may have in flight. */
   get windowBytes(): number {
     return Math.max(0, LINK_WINDOW_BYTES - this.#unread.bytes - this.#earlyBytes)
   }
@@ -160,7 +167,7 @@ export class ReceivingLane {
     let wasTooLarge = false
 
     for (let next = this.#takeNextInOrder(); next !== undefined; next = this.#takeNextInOrder()) {
-      if (!this.#append(next, messages)) {
+      if (this.#append(next, messages) === 'too-large') {
         wasTooLarge = true
       }
     }
@@ -214,15 +221,15 @@ export class ReceivingLane {
     return frame
   }
 
-  /** Appends a fragment to the current message. Returns false if the message became too large. */
-  #append(frame: LinkDataFrame, messages: ReceivedMessage[]): boolean {
+  /** Appends a fragment to the current message, and adds that to `messages` if it is complete. */
+  #append(frame: LinkDataFrame, messages: ReceivedMessage[]): 'ok' | 'too-large' {
     if (frame.first) {
       this.#pieces = []
       this.#piecesBytes = 0
     } else if (this.#pieces.length === 0) {
       // This continues a message that was too large, or whose start we never saw.
       this.#discard(frame)
-      return true
+      return 'ok'
     }
 
     this.#pieces.push(frame.fragment)
@@ -230,7 +237,7 @@ export class ReceivingLane {
 
     if (this.#piecesBytes > LINK_MESSAGE_BYTES_MAX || this.#pieces.length > PIECES_MAX) {
       this.#discard(frame)
-      return false
+      return 'too-large'
     }
 
     if (frame.last) {
@@ -245,15 +252,17 @@ export class ReceivingLane {
       this.#pieces = []
     }
 
-    return true
+    return 'ok'
   }
 
+  /** Drops the current message, and rejects it once its last fragment has arrived. */
   #discard({ last, seq }: LinkDataFrame): void {
     this.#pieces = []
     if (last) {
       // If this lane has not assembled anything yet, the start of the message went to an earlier
       // link, which ended because the sender had left our rooms.
-      this.#rejected.push({ seq, reason: this.#piecesBytes === 0 ? 'not-in-room' : 'invalid' })
+      const startedOnEarlierLink = this.#piecesBytes === 0
+      this.#rejected.push({ seq, reason: startedOnEarlierLink ? 'not-in-room' : 'invalid' })
     }
   }
 }

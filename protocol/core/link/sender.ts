@@ -1,5 +1,9 @@
 // The sending side of one lane. It splits messages into fragments, and retains them until they are
 // acknowledged.
+//
+// A *lane* is one ordered sequence of messages within a link. It sends on one *path* at a time, the
+// direct connection or the relay. Each frame carries the link's `epoch`, by which the receiver
+// notices that we have restarted. The host can narrow the window with `bytesMax`.
 
 import type { DropReason } from '../base/drops.ts'
 import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
@@ -94,16 +98,20 @@ export interface AckResult {
 export class SendingLane {
   readonly lane: Lane
   readonly #waiting: PriorityQueue<OutgoingMessage>
+  /** The fragments that have been sent and not acknowledged, oldest first. */
   readonly inFlight = new Queue<Fragment>()
+  /** The path on which we send. */
   #via: PathName | undefined
   #bytesInFlight = 0
   #nextSeq = 0
+  /** The window that the receiver has advertised. */
   #windowBytes = LINK_WINDOW_BYTES
+  /** The retransmission timeout, and when it expires. */
   #resendMs = RESEND_MIN_MS
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
   /** The sum of the timeouts that have expired since the last progress. */
-  #waitedMs = 0
+  #stalledMs = 0
   /**
    * The earliest deadline of any message. It can be too early, because it is not updated when a
    * message is acknowledged.
@@ -142,13 +150,15 @@ export class SendingLane {
    * slow or lossy.
    */
   takeUnanswered(): boolean {
-    if (this.#waitedMs < UNANSWERED_MS) {
+    if (this.#stalledMs < UNANSWERED_MS) {
       return false
     }
 
-    this.#waitedMs = 0
+    this.#stalledMs = 0
     return true
   }
+
+  // ---- sending and acknowledgements -------------------------------------------------------------
 
   push(message: OutgoingMessage): void {
     this.#waiting.push(message)
@@ -168,7 +178,8 @@ export class SendingLane {
     const bytes = message.data.subarray(message.sentBytes, message.sentBytes + FRAGMENT_BYTES_MAX)
     const overheadBytes = (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
     const neededBytes = this.#bytesInFlight + bytes.length + overheadBytes
-    if (this.inFlight.length > 0 && neededBytes > Math.min(this.#windowBytes, bytesMax)) {
+    const exceedsWindow = neededBytes > Math.min(this.#windowBytes, bytesMax)
+    if (exceedsWindow && this.inFlight.length > 0) {
       return undefined
     }
 
@@ -227,7 +238,7 @@ export class SendingLane {
     this.measured(roundTrip?.ms)
 
     if (hasProgressed) {
-      this.#progressed(next, nowMs)
+      this.#handleProgress(next, nowMs)
     }
 
     return roundTrip === undefined ? { settled } : { settled, roundTrip }
@@ -242,6 +253,11 @@ export class SendingLane {
       this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
     }
   }
+
+  // ---- resending --------------------------------------------------------------------------------
+  //
+  // After a timeout, the oldest fragments are resent in batches. After a change of path, all of
+  // them are resent.
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
   resend(
@@ -279,7 +295,9 @@ export class SendingLane {
 
     // In a small window, each acknowledgement ends exactly at `resentUntil`, so recovery would go
     // on and send every new fragment twice.
-    if (bytesMax < LINK_WINDOW_BYTES && recovery.resentUntil === this.#nextSeq) {
+    const isSmallWindow = bytesMax < LINK_WINDOW_BYTES
+    const hasResentAll = recovery.resentUntil === this.#nextSeq
+    if (isSmallWindow && hasResentAll) {
       this.#recovery = undefined
     }
 
@@ -288,7 +306,9 @@ export class SendingLane {
 
   /** Doubles the timeout, and begins to resend from the oldest unacknowledged fragment. */
   #startRecovery(roundTripMs: number, nowMs: number): void {
-    this.#waitedMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
+    // The cap keeps a single long timeout from making the lane count as unanswered.
+    this.#stalledMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
+
     this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
     this.#resendAtMs = nowMs + this.#timeoutMs
     this.#recovery = { resentUntil: this.base, batchSize: RESEND_FRAGMENTS, isDue: true }
@@ -309,7 +329,7 @@ export class SendingLane {
     }
 
     this.#via = via
-    this.#waitedMs = 0
+    this.#stalledMs = 0
     this.#recovery = undefined
     this.#resendAtMs = undefined
 
@@ -329,6 +349,58 @@ export class SendingLane {
   }
 
   /**
+   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather
+   * than lost. Resending the data would only make that queue longer.
+   */
+  get #timeoutMs(): number {
+    return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
+  }
+
+  /**
+   * Restarts the timeout. Once a resent batch is acknowledged, ends recovery or doubles the batch.
+   */
+  #handleProgress(next: number, nowMs: number): void {
+    this.#stalledMs = 0
+    this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
+
+    const recovery = this.#recovery
+    if (recovery === undefined || next < recovery.resentUntil) {
+      return
+    }
+
+    if (next > recovery.resentUntil || this.inFlight.length === 0) {
+      this.#recovery = undefined // The receiver already had the following fragments.
+    } else {
+      recovery.batchSize *= 2
+      recovery.isDue = true
+    }
+  }
+
+  /** Marks a fragment as resent, and returns its frame. */
+  retransmit(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
+    fragment.wasResent = true
+    fragment.via = via
+    fragment.sentAtMs = nowMs
+
+    return this.#toFrame(fragment, epoch)
+  }
+
+  #toFrame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
+    return {
+      kind: 'linkData',
+      epoch,
+      lane: this.lane,
+      first,
+      last,
+      seq,
+      base: this.base,
+      fragment: bytes,
+    }
+  }
+
+  // ---- giving up on messages --------------------------------------------------------------------
+
+  /**
    * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and
    * the receiver learns of the gap from `base`.
    */
@@ -337,7 +409,7 @@ export class SendingLane {
     this.#waiting.clear()
     this.inFlight.clear()
     this.#bytesInFlight = 0
-    this.#waitedMs = 0
+    this.#stalledMs = 0
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
     this.#recovery = undefined
@@ -399,31 +471,6 @@ export class SendingLane {
       : undefined
   }
 
-  /**
-   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather
-   * than lost. Resending the data would only make that queue longer.
-   */
-  get #timeoutMs(): number {
-    return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
-  }
-
-  #progressed(next: number, nowMs: number): void {
-    this.#waitedMs = 0
-    this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
-
-    const recovery = this.#recovery
-    if (recovery === undefined || next < recovery.resentUntil) {
-      return
-    }
-
-    if (next > recovery.resentUntil || this.inFlight.length === 0) {
-      this.#recovery = undefined // The receiver already had the following fragments.
-    } else {
-      recovery.batchSize *= 2
-      recovery.isDue = true
-    }
-  }
-
   #dropExpired(): void {
     this.#waiting.retain((message) => !message.expired || message.sentBytes > 0)
   }
@@ -443,27 +490,5 @@ export class SendingLane {
     }
 
     return [...messages].filter((message) => !message.expired)
-  }
-
-  /** Marks a fragment as resent, and returns its frame. */
-  retransmit(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
-    fragment.wasResent = true
-    fragment.via = via
-    fragment.sentAtMs = nowMs
-
-    return this.#toFrame(fragment, epoch)
-  }
-
-  #toFrame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
-    return {
-      kind: 'linkData',
-      epoch,
-      lane: this.lane,
-      first,
-      last,
-      seq,
-      base: this.base,
-      fragment: bytes,
-    }
   }
 }

@@ -18,6 +18,7 @@ export type ElectionInput =
   | { readonly kind: 'member'; readonly member: string; readonly connectedAtMs: number }
   /** We have entered or re-entered the room, and have reported all of its members. */
   | { readonly kind: 'entered' }
+  /** Our socket is lost. */
   | { readonly kind: 'interrupted' }
 
 export interface ElectedHost {
@@ -28,6 +29,7 @@ export interface ElectedHost {
 
 export class HostElection implements Machine<ElectionInput, ElectedHost> {
   readonly wakeAtMs = undefined
+  /** The members that are connected, and since when. */
   readonly #connectedAtMs = new Map<string, number>()
   #host: ElectedHost | undefined
   #isInRoom = false
@@ -39,7 +41,8 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
     }
 
     const { member, connectedAtMs } = input
-    if (connectedAtMs === 0) {
+    const isDisconnected = connectedAtMs === 0
+    if (isDisconnected) {
       this.#connectedAtMs.delete(member)
     } else {
       this.#connectedAtMs.set(member, connectedAtMs)
@@ -49,6 +52,7 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
     return member === this.#host?.member ? this.#elect() : []
   }
 
+  /** Returns the new host, or nothing if the host has not changed. */
   #elect(): readonly ElectedHost[] {
     if (!this.#isInRoom) {
       return []

@@ -19,6 +19,8 @@ export interface Origin {
 export const ORIGIN_BYTES = 9
 export const GROUP_PREFIX = 'waypost/group/'
 
+/** Grid squares are numbered from 1, row by row, beginning at the South Pole. */
+const UNKNOWN_CELL = 0
 const SQUARE_DEGREES = 5.4
 /** The number of grid squares around the equator. */
 const COLUMNS = 67
@@ -63,7 +65,7 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
 export function cellOf(latitude: number, longitude: number): number {
   const isValid = Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180
   if (!isValid) {
-    return 0
+    return UNKNOWN_CELL
   }
 
   const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
@@ -80,7 +82,7 @@ export function distanceKm(one: number, other: number): number {
     return 0
   }
 
-  if (one === 0 || other === 0) {
+  if (one === UNKNOWN_CELL || other === UNKNOWN_CELL) {
     return (EARTH_RADIUS_KM * Math.PI) / 2
   }
 

@@ -1,6 +1,8 @@
 // The frames of streams. Many frames share one message on the streams lane. Unlike the frames on a
 // socket, each stream frame therefore encodes its own length. This code is loaded only when streams
 // are used.
+//
+// Each side has a random *instance number*, which changes when it restarts and loses its streams.
 
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
@@ -56,6 +58,7 @@ const FRAME = t.union(
     stop: { stream, code: t.u32 },
     refuse: { stream, reason: t.code(STREAM_REFUSAL) },
     window: { stream, moreBytes: t.u32 },
+    /** The sender has abandoned its own streams below `mineBelow`, and ours below `yoursBelow`. */
     over: { instance: t.u32, mineBelow: t.u32, yoursBelow: t.u32 },
     accept: { stream },
     confirm: { stream },

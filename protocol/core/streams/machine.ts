@@ -24,9 +24,12 @@ import type { Machine } from '../base/machine-interface.ts'
 import { KIB, MIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
+import type { Failure, StreamsEffect, StreamsInput, StreamsOptions } from './host-interface.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
+
+export type { Failure, StreamsEffect, StreamsInput } from './host-interface.ts'
 
 /**
  * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial
@@ -55,80 +58,18 @@ export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
  */
 export const STREAM_REFUSALS_MAX = 1_024
 
-export type StreamsInput =
-  /** `stream` is a number from `reserve`. */
-  | { readonly kind: 'open'; readonly stream: number; readonly label: string }
-  /** Do not change the bytes until `drained`, or until the stream has ended. */
-  | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
-  /** The application has finished writing. */
-  | { readonly kind: 'end'; readonly stream: number }
-  /** The application aborts its writing side of the stream. */
-  | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
-  /** The application has stopped reading the stream. */
-  | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
-  /**
-   * Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed
-   * until then.
-   */
-  | { readonly kind: 'accept'; readonly stream: number }
-  | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
-  /** The application has read the given number of bytes. */
-  | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
-  | { readonly kind: 'message'; readonly message: Uint8Array }
-  /** The peer acknowledged a message on the streams lane. */
-  | { readonly kind: 'settled'; readonly token: number }
-  /** The link has abandoned its unacknowledged messages. */
-  | { readonly kind: 'abandoned' }
-  | { readonly kind: 'wake' }
-
-/** `lost` means that the peer is gone, or no longer knows the stream. */
-export type Failure =
-  | { readonly why: 'reset' | 'stop'; readonly code: number }
-  | { readonly why: 'refused'; readonly reason: StreamRefusal }
-  | { readonly why: 'lost' | 'over-window' }
-
-export type StreamsEffect =
-  | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
-  | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
-  /** The peer has accepted a stream that we opened. */
-  | { readonly kind: 'accepted'; readonly stream: number }
-  /** The bytes are a copy, which the host may keep. */
-  | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
-  /** The peer has finished writing. */
-  | { readonly kind: 'ended'; readonly stream: number }
-  /** Most of the queued data has been sent, so the application can write more. */
-  | { readonly kind: 'drained'; readonly stream: number }
-  /**
-   * The peer has received all of our data, including its end, and will deliver it to its
-   * application.
-   */
-  | { readonly kind: 'acknowledged'; readonly stream: number }
-  | {
-      readonly kind: 'failed'
-      readonly stream: number
-      readonly half: 'sending' | 'receiving' | 'both'
-      readonly failure: Failure
-    }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-
-export interface StreamsOptions {
-  /** A non-zero number that no other machine on this link has ever used. */
-  readonly instance: number
-  /**
-   * True for exactly one of the two peers. That peer uses even numbers for the streams that it
-   * opens.
-   */
-  readonly even: boolean
-}
-
 /** A message on the lane that the peer has not acknowledged yet. */
 interface UnsettledMessage {
   readonly bytes: number
+  /** The streams that have an `open`, `data` or `end` frame in it. */
   readonly senders: readonly Stream[]
 }
 
+/** The code of a `reset` or `stop` frame that the application did not ask for. */
+const UNSPECIFIED_CODE = 0
+
 /** Stream numbers have 32 bits. */
-const IDS_END = 2 ** 32
+const STREAM_ID_LIMIT = 2 ** 32
 
 /**
  * In place of the receiver's instance number, this addresses whichever instance gets the message.
@@ -146,8 +87,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /** The number of the peer's first stream, 0 or 1. All its streams have the same parity. */
   readonly #firstRemoteId: number
   readonly #streams = new Map<number, Stream>()
+  /** How much the windows of all streams together may still grow. */
   readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
   readonly #builder = new MessageBuilder()
+  /** Our messages that the link has not acknowledged, by token. */
   readonly #unsettled = new Map<number, UnsettledMessage>()
   #unsettledBytes = 0
   /** When the link last acknowledged a message of ours. */
@@ -162,7 +105,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /** True if the peer has sent anything since we last abandoned all streams. */
   #isPeerActive = false
   /** True if we must send our instance number to the peer, even when there is no data to send. */
-  #helloDue = false
+  #mustSendInstance = false
   #nextLocalId: number
   /** The lowest number that the peer may use for its next stream. */
   #nextRemoteId: number
@@ -183,7 +126,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Allocates the number of a new stream, or returns undefined if too many are open. */
   reserve(): number | undefined {
-    if (this.#localCount >= STREAMS_MAX || this.#nextLocalId >= IDS_END) {
+    if (this.#localCount >= STREAMS_MAX || this.#nextLocalId >= STREAM_ID_LIMIT) {
       return undefined
     }
 
@@ -221,23 +164,25 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return Number.NEGATIVE_INFINITY
     }
 
+    // While the stream has something on its way, any acknowledgement on the lane is progress.
     const isInOurQueue =
       stream.canSend || stream.openDue !== undefined || stream.unsettledMessages > 0
     const sentAtMs = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
 
+    // While it waits for data, an `accept` or a `confirm`, so is any full message from the peer.
     const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
     return isInTheirQueue ? Math.max(sentAtMs, this.#peerBusyAtMs) : sentAtMs
   }
 
   receive(input: StreamsInput, nowMs: number): readonly StreamsEffect[] {
     this.#effects = []
-    this.#receive(input, nowMs)
+    this.#dispatch(input, nowMs)
     this.#sendMessages(nowMs)
 
     return this.#effects
   }
 
-  #receive(input: StreamsInput, nowMs: number): void {
+  #dispatch(input: StreamsInput, nowMs: number): void {
     switch (input.kind) {
       case 'message':
         if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) {
@@ -246,10 +191,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#receiveMessage(input.message)
 
       case 'settled':
-        return this.#settled(input.token, nowMs)
+        return this.#handleAcknowledgement(input.token, nowMs)
 
       case 'abandoned':
-        return this.#abandoned()
+        return this.#abandonAll()
 
       case 'wake':
         this.wakeAtMs = undefined
@@ -258,15 +203,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       default: {
         const stream = this.#streams.get(input.stream)
         if (stream !== undefined) {
-          this.#applicationCall(stream, input)
+          this.#handleApplicationCall(stream, input)
         }
       }
     }
   }
 
   // ---- calls of the application -----------------------------------------------------------------
+  //
+  // A call only changes the stream's state and queues the stream. `#sendMessages` writes the
+  // frames.
 
-  #applicationCall(
+  #handleApplicationCall(
     stream: Stream,
     input: Extract<StreamsInput, { readonly stream: number }>,
   ): void {
@@ -302,6 +250,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#forgetIfFinished(stream)
 
       case 'stop':
+        // The peer must be notified unless we have already confirmed all of its data.
         if (stream.receiving === 'open' || stream.confirmDue) {
           stream.stopDue = input.code
         }
@@ -321,6 +270,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'read':
         if (stream.read(input.bytes)) {
+          // The peer should be told that it may send more.
           stream.windowDue = true
           this.#builder.queueControl(stream)
         }
@@ -353,8 +303,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     this.#isPeerActive = true
 
-    if (message.to !== ANY_INSTANCE && message.to !== this.#instance) {
-      this.#helloDue = true
+    // The peer does not know yet that we have restarted, so we tell it our new number.
+    const isForEarlierInstance = message.to !== ANY_INSTANCE && message.to !== this.#instance
+    if (isForEarlierInstance) {
+      this.#mustSendInstance = true
       return this.#drop('stale')
     }
 
@@ -375,7 +327,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     this.#peerInstance = peer
     this.#nextRemoteId = this.#firstRemoteId
-    this.#helloDue = true
+    this.#mustSendInstance = true
   }
 
   #receiveFrame(frame: StreamFrame): void {
@@ -490,9 +442,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (!stream.received(view.length)) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
-      this.#abortSending(stream, stream.sending === 'done' ? undefined : 0)
+      this.#abortSending(stream, stream.sending === 'done' ? undefined : UNSPECIFIED_CODE)
       stream.abortReceiving()
-      stream.stopDue = 0
+      stream.stopDue = UNSPECIFIED_CODE
       this.#builder.queueControl(stream)
 
       return this.#fail(stream.id, 'both', { why: 'over-window' })
@@ -525,6 +477,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   // ---- ending many streams ----------------------------------------------------------------------
 
+  /** The peer has abandoned its streams, so we fail every stream that it knew at the time. */
   #receiveOver(frame: Extract<StreamFrame, { kind: 'over' }>): void {
     // The frame's field names are from the peer's point of view. Its limit for our streams does not
     // apply if it refers to another instance.
@@ -546,7 +499,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * Called when the link has abandoned its unacknowledged messages, which makes all streams fail.
    * An `over` frame notifies the peer once it is reachable again.
    */
-  #abandoned(): void {
+  #abandonAll(): void {
     this.#unsettled.clear()
     this.#unsettledBytes = 0
     this.#loseAll()
@@ -557,8 +510,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       mineBelow: this.#nextLocalId,
       yoursBelow: this.#nextRemoteId,
     }
-    const wasUsed =
-      this.#nextLocalId > 1 || this.#nextRemoteId > 1 || this.#peerInstance !== undefined
+
+    // The first streams have the numbers 0 and 1. On an unused link there is nothing to report.
+    const hasHadStreams = this.#nextLocalId > 1 || this.#nextRemoteId > 1
+    const wasUsed = hasHadStreams || this.#peerInstance !== undefined
     this.#builder.over = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }
@@ -598,6 +553,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   // ---- to the lane ------------------------------------------------------------------------------
 
+  /** Runs after every input, and sends as many messages as the lane has room for. */
   #sendMessages(nowMs: number): void {
     if (this.#unsettled.size === 0) {
       this.wakeAtMs = undefined
@@ -613,13 +569,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       // After we have abandoned all streams, the peer may have restarted under a new number.
       const knownPeer = this.#isPeerActive ? this.#peerInstance : undefined
-      const options = { mayCoalesce, allowsEmpty: this.#helloDue }
+      const options = { mayCoalesce, allowsEmpty: this.#mustSendInstance }
       const built = this.#builder.next(this.#instance, knownPeer ?? ANY_INSTANCE, options)
       if (built === undefined) {
         return
       }
 
-      this.#helloDue = false
+      this.#mustSendInstance = false
       this.#send(built, nowMs)
     }
   }
@@ -647,7 +603,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  #settled(token: number, nowMs: number): void {
+  #handleAcknowledgement(token: number, nowMs: number): void {
     const unsettled = this.#unsettled.get(token)
     if (unsettled === undefined) {
       return

@@ -1,6 +1,9 @@
 // Builds the messages of the streams lane. Control frames come first, followed by data from the
 // streams in round-robin order. In each turn, a stream may send as many bytes as fit into one
 // message, so the bandwidth is shared equally. Idle streams are not in the rotation.
+//
+// The *streams lane* is the ordered part of a link that all streams share. Each message begins with
+// the *instance numbers* of both sides, by which they notice each other's restarts.
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -53,6 +56,7 @@ interface BuildOptions {
   readonly allowsEmpty: boolean
 }
 
+/** A message that is being written. */
 interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
   readonly senders: Stream[]
@@ -61,8 +65,9 @@ interface Draft extends Omit<BuiltMessage, 'message'> {
 }
 
 export class MessageBuilder {
+  /** The `refuse` frames that wait to be sent. */
   readonly refusals = new Queue<{ readonly id: number; readonly reason: StreamRefusal }>()
-  /** An `over` frame for the next message. */
+  /** An `over` frame for the next message. It tells the peer that we have abandoned all streams. */
   over: StreamFrame | undefined
   /** The streams that have control frames to send. */
   readonly #controlQueue = new Queue<Stream>()
@@ -103,7 +108,9 @@ export class MessageBuilder {
 
     this.#forgottenCount++
     const queuedCount = this.#controlQueue.length + this.#dataQueue.length
-    if (this.#forgottenCount < FORGOTTEN_MAX || this.#forgottenCount * 2 < queuedCount) {
+    const isWorthPurging =
+      this.#forgottenCount >= FORGOTTEN_MAX && this.#forgottenCount * 2 >= queuedCount
+    if (!isWorthPurging) {
       return
     }
 
@@ -122,7 +129,9 @@ export class MessageBuilder {
   /** Returns the next message from one instance to another, if there is anything to send. */
   next(from: number, to: number, options: BuildOptions): BuiltMessage | undefined {
     const head = this.#dataQueue.at(0)
-    const isCoalescing = options.mayCoalesce && this.#mayWait()
+    const isCoalescing = options.mayCoalesce && this.#hasOnlySmallWrite()
+
+    // A message that will be large gets its whole buffer at once, so that it is not copied.
     const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
@@ -189,6 +198,7 @@ export class MessageBuilder {
     return true
   }
 
+  /** Writes the stream's pending control frames, and marks them as sent. */
   #writeDueFrames(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
     if (openDue !== undefined) {
@@ -224,7 +234,7 @@ export class MessageBuilder {
   }
 
   /** True if a single stream has data, and would not fill a message with it. */
-  #mayWait(): boolean {
+  #hasOnlySmallWrite(): boolean {
     const head = this.#dataQueue.at(0)
     if (head === undefined || this.#dataQueue.length > 1) {
       return false
@@ -233,6 +243,7 @@ export class MessageBuilder {
     return head.pendingBytes < TURN_BYTES && !head.isFull && !head.canSendEnd
   }
 
+  /** Gives the streams their turns until the message is full. One with more data queues again. */
   #writeTurns(draft: Draft): void {
     for (let stream = this.#dataQueue.at(0); stream !== undefined; stream = this.#dataQueue.at(0)) {
       if (!stream.isForgotten && !this.#writeTurn(stream, draft)) {
@@ -251,7 +262,8 @@ export class MessageBuilder {
 
   /** Returns false if the message is full, in which case the turn continues in the next message. */
   #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
-    if (stream.turnBytes === 0) {
+    const isNewTurn = stream.turnBytes === 0
+    if (isNewTurn) {
       stream.turnBytes = TURN_BYTES
     }
 
@@ -285,7 +297,8 @@ export class MessageBuilder {
       return true
     }
 
-    return stream.sendableBytes === 0 || stream.turnBytes === 0
+    const isTurnOver = stream.sendableBytes === 0 || stream.turnBytes === 0
+    return isTurnOver
   }
 }
 

@@ -1,5 +1,8 @@
 // One side's state of a single stream: its queued data, its flow-control windows, and its pending
 // control frames.
+//
+// The streams of a link take *turns* at sending (message-builder.ts). A sender may send only as
+// many bytes as the receiver has granted, which are its *credit*.
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -50,7 +53,8 @@ export class Stream {
   /** When the link last acknowledged such a message. */
   settledAtMs = Number.NEGATIVE_INFINITY
 
-  // Control frames that must still be sent.
+  // Control frames that must still be sent. `openDue` holds the stream's label, and the next two
+  // hold the application's error codes.
   openDue: string | undefined
   resetDue: number | undefined
   stopDue: number | undefined
@@ -68,6 +72,7 @@ export class Stream {
   /** How many bytes are left in the stream's current turn. */
   turnBytes = 0
 
+  /** The application's writes that have not been sent in full. */
   readonly #pending = new Queue<Uint8Array>()
   /** How many bytes of the first queued write have been sent. */
   #sentOfFirstPiece = 0
@@ -78,7 +83,8 @@ export class Stream {
   readonly #pool: GrowthPool
   #windowBytes = STREAM_WINDOW_BYTES_MIN
   /** Bytes that the peer may still send. */
-  #remainingBytes = STREAM_WINDOW_BYTES_MIN
+  #peerCreditBytes = STREAM_WINDOW_BYTES_MIN
+  /** Bytes that have arrived and that the application has not read. */
   #unreadBytes = 0
 
   constructor(id: number, opener: 'local' | 'remote', pool: GrowthPool) {
@@ -164,11 +170,11 @@ export class Stream {
 
   /** Returns false if the peer sent more than its window. */
   received(bytes: number): boolean {
-    if (bytes > this.#remainingBytes) {
+    if (bytes > this.#peerCreditBytes) {
       return false
     }
 
-    this.#remainingBytes -= bytes
+    this.#peerCreditBytes -= bytes
     this.#unreadBytes += bytes
     return true
   }
@@ -180,22 +186,25 @@ export class Stream {
    */
   read(bytes: number): boolean {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
-    return this.receiving === 'open' && (this.#isHalfRead || this.#remainingBytes === 0)
+    return this.receiving === 'open' && (this.#isWindowHalfFree || this.#peerCreditBytes === 0)
   }
 
-  get #isHalfRead(): boolean {
+  /** True if at least half of the window is free to be granted again. */
+  get #isWindowHalfFree(): boolean {
     return this.#grantableBytes >= this.#windowBytes / 2
   }
 
   /** Returns how many more bytes the peer may send. Grows the window if the reader keeps up. */
   grant(): number {
     const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
-    const growth = this.#isHalfRead ? Math.min(grown - this.#windowBytes, this.#pool.bytes) : 0
+    const growth = this.#isWindowHalfFree
+      ? Math.min(grown - this.#windowBytes, this.#pool.bytes)
+      : 0
     this.#windowBytes += growth
     this.#pool.bytes -= growth
 
     const moreBytes = this.#grantableBytes
-    this.#remainingBytes += moreBytes
+    this.#peerCreditBytes += moreBytes
     return moreBytes
   }
 
@@ -213,12 +222,14 @@ export class Stream {
     this.#windowBytes = STREAM_WINDOW_BYTES_MIN
   }
 
+  /** The part of the window that is neither granted to the peer nor filled with unread data. */
   get #grantableBytes(): number {
-    return this.#windowBytes - this.#remainingBytes - this.#unreadBytes
+    return this.#windowBytes - this.#peerCreditBytes - this.#unreadBytes
   }
 
   // ---- control frames ---------------------------------------------------------------------------
 
+  /** We confirm the peer's `end` only on a stream that we have opened or accepted. */
   get mayConfirm(): boolean {
     return this.isLocal || this.isAccepted
   }

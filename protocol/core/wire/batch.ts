@@ -44,7 +44,8 @@ export function framesOf(message: Uint8Array): readonly Uint8Array[] {
       throw new WireError('empty')
     }
 
-    if (frame[0] === FRAME.batch || frames.length === BATCH_FRAMES_MAX) {
+    const isNested = frame[0] === FRAME.batch
+    if (isNested || frames.length === BATCH_FRAMES_MAX) {
       throw new WireError('bad-value')
     }
 
@@ -113,7 +114,8 @@ function measureBatch(frames: readonly EncodedFrame[], start: number, bytesMax: 
 
   while (end < frames.length && end - start < BATCH_FRAMES_MAX) {
     const frameBytes = FRAME_LENGTH_BYTES + frameLength(frames[end] as EncodedFrame)
-    if (end > start && bytes + frameBytes > bytesMax) {
+    const isFirst = end === start
+    if (!isFirst && bytes + frameBytes > bytesMax) {
       break
     }
 

@@ -24,8 +24,10 @@ export type { Lane }
 
 export interface LinkDataFrame {
   readonly kind: 'linkData'
+  /** Increases whenever the sender has lost its state, and numbers its fragments from 0 again. */
   readonly epoch: number
   readonly lane: Lane
+  /** Whether this is the first fragment of a message, and whether it is the last. */
   readonly first: boolean
   readonly last: boolean
   readonly seq: number
@@ -92,6 +94,7 @@ export const ROSTER_MEMBER = t.record({
 
 const member = ROSTER_MEMBER
 const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
+/** The address is the receiver's on the way to the room, and the sender's on the way from it. */
 const forwarded = { address: t.u32, payload: t.rest }
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
@@ -107,6 +110,7 @@ const stay = t.record({
   credentials: t.rest,
 })
 
+/** The fields of a join before its `stay`. */
 const joinStart = t.record({
   version: t.u8,
   peer,
@@ -121,6 +125,7 @@ const joinStart = t.record({
 
 const stayBytes = t.sized(t.rest, t.u8)
 
+/** join-request.ts writes the frame, so that a page's first script does not need these codecs. */
 const join: t.Codec<Join> = {
   write: writeJoin,
   read: (from) => {
@@ -134,8 +139,10 @@ const join: t.Codec<Join> = {
   },
 }
 
+/** The room's first frame on a new socket: its limits, and the member's place in its log. */
 const welcome = t.record({
   version: t.u8,
+  /** True if the socket continues an existing membership. */
   resumed: t.flag,
   /** True if the room forwarded our `hello` to the other members. */
   greeted: t.flag,
@@ -167,11 +174,14 @@ const FRAMES = t.union(
     left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
     reconnecting: { address: t.u32, graceMs: t.u32 },
     returned: { member },
+    /** After a restart, a client names the members that it knew and that have not returned. */
     awaiting: { members: t.list(t.record({ peer, session })) },
     revoked: { position: t.u32, peer, session },
     metadata: { address: t.u32, metadata: t.rest },
+    /** Prompts the room to remove silent members. `swept` answers with the room's time. */
     sweep: {},
     swept: { nowMs: t.u48 },
+    /** A client reports how many more bytes it has read. */
     drained: { bytes: t.u32 },
     passWanted: {},
     pass: { pass: t.text },

@@ -23,16 +23,22 @@ export const WIRE_VERSION = 1
 export const JOIN_FRAME_TYPE = 0x10
 export const SESSION_BYTES = 16
 
-/** frames.ts describes the fields. */
+/** The `join` frame. frames.ts describes its fields in more detail. */
 export interface Join {
   readonly version: number
   readonly peer: Uint8Array
+  /** The client's session secret, which the Worker replaces with the session id. */
   readonly session: Uint8Array
+  /** The first handshake message, which a small room forwards to its members. It may be empty. */
   readonly hello: Uint8Array
+  /** What a room needs in order to begin or resume a membership. Other sockets omit it. */
   readonly stay?: {
+    /** The room's log that the client has read up to `position`, or 0 if it wants no replay. */
     readonly logId: number
     readonly position: number
+    /** Derived from the room's password, or 0. */
     readonly audience: number
+    /** The latest time of connection that the client has seen for any member. */
     readonly term: number
     readonly credentials: Uint8Array
   }
@@ -67,6 +73,7 @@ export function writeJoin(
     stayBytes.bytes(stay.credentials)
   }
 
+  // Their lengths must fit into two bytes and one byte.
   if (hello.length > 0xffff || stayBytes.length > 0xff) {
     throw new RangeError('the hello or the credentials of a join are too long')
   }

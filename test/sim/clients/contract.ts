@@ -7,10 +7,8 @@
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import {
-  CUT_OFF_STRANGER_WAITS_MS,
-  PRESENCE_WAIT_MS,
-} from '../../../protocol/core/room/membership/machine.ts'
+import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/room/membership/held-messages.ts'
+import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   type Call,

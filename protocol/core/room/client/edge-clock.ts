@@ -4,6 +4,9 @@
 // the time that it spent on the network, so the best of the recent ones is the one that gives the
 // latest estimate. We add half of the shortest round trip to it. The remaining error is half the
 // difference between the latencies of the two directions.
+//
+// A *welcome* is the room's first frame on a new socket. A *sweep* is a frame that we sometimes
+// send in place of a ping.
 
 /** Older timestamps are forgotten, because the two clocks drift apart. */
 const TIMESTAMPS_MAX = 8
@@ -11,8 +14,10 @@ const TIMESTAMPS_MAX = 8
 export class EdgeClock {
   /** The room's time minus ours, for each recent timestamp. */
   #offsetsMs: number[] = []
+  /** The shortest round trip on this socket. */
   #roundTripMs: number | undefined
   #pingedAtMs: number | undefined
+  /** The highest time that `read` has returned. */
   #latestMs = 0
 
   /** Starts afresh with a new socket, because our own clock may have stopped during a sleep. */

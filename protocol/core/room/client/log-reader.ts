@@ -4,6 +4,9 @@
 // roster. `enter` applies all of them at once: first the replay, in order, and then whatever
 // difference to the roster remains. If the replay was complete, that difference is only state, such
 // as who is reconnecting. Afterwards, `read` applies each frame as it arrives.
+//
+// The *log* is the room's numbered sequence of joins, leaves and reliable frames. The *roster* is
+// its list of current members. A restart of the room begins a new log.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -58,6 +61,7 @@ export class LogReader {
   /** Our own entry, as of the last welcome. */
   self: OwnEntry | undefined
   readonly #session: Uint8Array
+  /** True if a member that loses its socket departs at once, without a grace period. */
   readonly #dropsLostMembers: boolean
 
   constructor(session: Uint8Array, dropsLostMembers: boolean) {
@@ -83,9 +87,9 @@ export class LogReader {
 
     // The current rights come before the welcome, and replace those that the replay has set.
     const rights = frames.slice(0, frames.indexOf(welcome)).filter(isAccess)
-    const described = rights.flatMap((frame) => this.roster.setAccess(frame))
+    const accessChanges = rights.flatMap((frame) => this.roster.setAccess(frame))
 
-    const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isDropped(entry))
+    const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isLostAndDropped(entry))
     const reconciled = this.roster.reconcile(others)
 
     // After a restart, the members that have not returned yet are unreachable.
@@ -95,7 +99,7 @@ export class LogReader {
     return [
       { kind: 'resumed', resumption },
       ...replayed,
-      ...described,
+      ...accessChanges,
       ...reconciled,
       ...unreachable,
     ]
@@ -118,7 +122,8 @@ export class LogReader {
 
   /** The log has a gap if fewer entries were replayed than its positions have advanced. */
   #compareLogs(welcome: WelcomeFrame, replayedCount: number): Resumption {
-    if (this.log.id === 0) {
+    const isFirstEntry = this.log.id === 0
+    if (isFirstEntry) {
       // If an earlier welcome was lost, we have been a member for longer than we knew.
       return { log: 'first', hasGap: welcome.position > welcome.joinPosition }
     }
@@ -130,6 +135,7 @@ export class LogReader {
     return { log: 'new', hasGap: replayedCount !== welcome.position }
   }
 
+  /** Applies the entries that we have missed. `listed` is the current roster. */
   #replay(frames: readonly Frame[], listed: readonly RosterMember[]): LogEvent[] {
     const listedByAddress = new Map(listed.map((entry) => [entry.address, entry]))
 
@@ -168,6 +174,7 @@ export class LogReader {
     return isKnown ? [] : this.roster.see(listed)
   }
 
+  /** Applies one entry of the log. */
   #apply(frame: EntryFrame): LogEvent[] {
     const position = logPosition(frame)
 
@@ -218,6 +225,7 @@ export class LogReader {
     return isAccepted ? [...changes, logged({ kind: 'join', position, member })] : changes
   }
 
+  /** Applies a change of a member's state, which has no position in the log. */
   #update(frame: Exclude<RosterFrame, EntryFrame>): RosterChange[] {
     switch (frame.kind) {
       case 'reconnecting':
@@ -237,8 +245,9 @@ export class LogReader {
     return equalBytes(session, this.#session)
   }
 
-  #isDropped({ connectedAtMs }: RosterMember): boolean {
-    return this.#dropsLostMembers && connectedAtMs === 0
+  #isLostAndDropped({ connectedAtMs }: RosterMember): boolean {
+    const isReconnecting = connectedAtMs === 0
+    return this.#dropsLostMembers && isReconnecting
   }
 }
 

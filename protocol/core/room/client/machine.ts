@@ -2,20 +2,21 @@
 // and paces outgoing frames. log-reader.ts applies the room's log. The socket itself is managed by
 // protocol/core/reconnecting-socket/. README.md shows the states.
 //
+// The *welcome* is the room's first frame on a socket, and the *roster* is its list of members. A
+// member that loses its socket keeps its place for a *grace period*. The room has no timers, so
+// members send it *sweeps*: frames that prompt it to remove those that are gone.
+//
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
 // 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
 // 3. Waking the machine at `wakeAtMs` always changes its state, whatever the edge has sent, so it
 //    cannot enter a busy loop.
 
-import type { Machine, Random } from '../../base/machine-interface.ts'
+import type { Machine } from '../../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import {
   ReconnectingSocket,
-  type SocketEffect,
-  type SocketEnd,
-  type SocketInput,
   type SocketState,
 } from '../../reconnecting-socket/reconnecting-socket.ts'
 import { tryFramesOf } from '../../wire/batch.ts'
@@ -36,11 +37,24 @@ import {
 } from '../../wire/frames.ts'
 import { AWAITED_MAX, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
+import type {
+  EndReason,
+  RoomClientConfig,
+  RoomClientEffect,
+  RoomClientInput,
+} from './host-interface.ts'
 import { type LogEvent, LogReader, type OwnEntry, type RosterFrame } from './log-reader.ts'
 import { RecentSenders } from './recent-senders.ts'
-import type { KnownMember, Roster } from './roster.ts'
+import type { Roster } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
+
+export type {
+  EndReason,
+  RoomClientConfig,
+  RoomClientEffect,
+  RoomClientInput,
+} from './host-interface.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
@@ -60,97 +74,6 @@ const WITNESSES = 3
  */
 const REPLY_MS = 100
 
-export interface RoomClientConfig {
-  readonly peer: Uint8Array
-  readonly session: Uint8Array
-  /**
-   * Proves to the edge that the session is ours. Other members see the session id, but never this
-   * secret.
-   */
-  readonly sessionSecret: Uint8Array
-  readonly credentials?: Uint8Array | undefined
-  readonly metadata: Uint8Array
-  readonly random: Random
-  /**
-   * The machine gives up if the first join takes longer than this. Once it has joined, it retries
-   * forever.
-   */
-  readonly firstJoinWithinMs: number
-  /**
-   * If true, a member that loses its socket departs immediately, and the log is not replayed. This
-   * suits features that use a room only to find peers.
-   */
-  readonly dropsLostMembers?: boolean
-}
-
-export type RoomClientInput =
-  | SocketInput
-  | {
-      readonly kind: 'socketMessage'
-      readonly socket: number
-      readonly bytes: Uint8Array
-      /** Set if the message has waited in a buffer, which must not delay the room's clock. */
-      readonly receivedAtMs?: number | undefined
-    }
-  /**
-   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
-   * frame header into the `PAYLOAD_AT` bytes before the payload.
-   */
-  | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
-  | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
-  /** Sends a frame to all members, without any guarantee of delivery. */
-  | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
-  /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
-  | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
-  /** Sets our credentials. This must precede `start`, because they are fixed until we leave. */
-  | { readonly kind: 'identify'; readonly credentials: Uint8Array; readonly audience: number }
-  | { readonly kind: 'describe'; readonly metadata: Uint8Array }
-  /**
-   * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
-   * the page resumes.
-   */
-  | { readonly kind: 'pageHidden' }
-  /** The current microtask has ended, so the frames collected during it can be sent. */
-  | { readonly kind: 'endOfTurn' }
-  | { readonly kind: 'wake' }
-  | { readonly kind: 'leave' }
-
-export type RoomClientEffect =
-  | SocketEffect
-  | { readonly kind: 'passRenewed'; readonly pass: string }
-  | {
-      readonly kind: 'openSocket'
-      readonly socket: number
-      readonly join: JoinFrame
-      readonly pass: string
-    }
-  | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
-  /**
-   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted`
-   * is true if the members received our hello.
-   */
-  | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
-  | Exclude<LogEvent, { kind: 'arrived' }>
-  /** In small rooms, `hello` is the first message of the joining member's handshake. */
-  | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
-  | {
-      readonly kind: 'received'
-      readonly as: 'relay' | 'signal' | 'broadcast'
-      readonly from: KnownMember
-      readonly payload: Uint8Array
-    }
-  /** We exceeded a rate limit, and the room dropped one of our messages. */
-  | { readonly kind: 'throttled' }
-  /**
-   * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
-   * effect follows.
-   */
-  | { readonly kind: 'blocked'; readonly retryAfterMs: number }
-  /** The client left, or cannot join. This is the last effect. */
-  | { readonly kind: 'ended'; readonly reason: EndReason }
-
-export type EndReason = 'left' | SocketEnd
-
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster: Roster
   readonly outgoing = new SendQueue()
@@ -167,9 +90,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
-  #entryFrames: Frame[] = []
+  #framesBeforeEntering: Frame[] = []
+  /** How many sockets in a row broke between the welcome and the end of the roster. */
   #unfinishedReplays = 0
-  /** The highest `connectedAtMs` that we have seen. */
+  /**
+   * The highest `connectedAtMs` that we have seen. After a restart, the room continues above it.
+   */
   #highestTerm = 0
   /** When the grace period of each reconnecting member ends, by its address. */
   readonly #graceEndsMs = new Map<number, number>()
@@ -177,6 +103,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
   #needsClockSync = false
   #nowMs = 0
+  /** When the last message from the room arrived. */
   #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The bytes that we have read since our last `drained` report. */
   #unreportedBytes = 0
@@ -194,7 +121,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       connect: (socket, pass) => this.#connect(socket, pass),
       replacePing: (socket) => this.#sweepInsteadOfPing(socket),
       wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
-      interrupted: () => this.#interrupted(),
+      interrupted: () => this.#handleLostSocket(),
       ended: (reason) => this.#ended(reason),
     })
   }
@@ -255,6 +182,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return isWindowOpen ? (this.outgoing.wakeAtMs() ?? NEVER) : NEVER
   }
 
+  /** When the next grace period ends, but not too soon after our last sweep for one. */
   get #graceSweepAtMs(): number {
     let firstEndMs = NEVER
     for (const endMs of this.#graceEndsMs.values()) {
@@ -269,13 +197,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#effects = []
 
     if (this.state !== 'ended') {
-      this.#receive(input, nowMs)
+      this.#dispatch(input, nowMs)
     }
 
     return this.#effects
   }
 
-  #receive(input: RoomClientInput, nowMs: number): void {
+  #dispatch(input: RoomClientInput, nowMs: number): void {
     switch (input.kind) {
       case 'socketMessage':
         return this.#receiveMessage(input, nowMs)
@@ -342,9 +270,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   // ---- the socket -------------------------------------------------------------------------------
+  //
+  // `ReconnectingSocket` decides when to connect and when to give up, and calls these methods.
 
   #connect(socket: number, pass: string): void {
-    this.#entryFrames = []
+    this.#framesBeforeEntering = []
     this.#window = new SendWindow()
     this.#unreportedBytes = 0
     this.#joinedMetadata = this.#metadata
@@ -377,12 +307,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  #interrupted(): void {
-    if (this.#entryFrames.some(({ kind }) => kind === 'welcome')) {
+  #handleLostSocket(): void {
+    if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
       this.#unfinishedReplays++
     }
 
-    this.#entryFrames = []
+    this.#framesBeforeEntering = []
     this.#graceEndsMs.clear()
     this.roster.socketLost()
     this.outgoing.clear()
@@ -406,14 +336,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     if (nowMs >= this.#graceSweepAtMs) {
-      this.#graceEnded(nowMs)
+      this.#sweepAfterGracePeriod(nowMs)
     }
 
     this.#flush(nowMs)
   }
 
   /** Prompts the room, which has no timer, to announce the leave on time. */
-  #graceEnded(nowMs: number): void {
+  #sweepAfterGracePeriod(nowMs: number): void {
     this.#graceSweptAtMs = nowMs
 
     for (const [address, endMs] of this.#graceEndsMs) {
@@ -460,6 +390,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   // ---- receiving --------------------------------------------------------------------------------
+  //
+  // A new socket's frames are collected until the roster is complete, and then applied together.
+  // After that, each frame is applied as it arrives.
 
   #receiveMessage(
     message: Extract<RoomClientInput, { kind: 'socketMessage' }>,
@@ -544,11 +477,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       case 'refusal':
         if (frame.code === 'rate-limited') {
-          this.#pause(frame.retryAfterMs, nowMs)
+          this.#handleRateLimit(frame.retryAfterMs, nowMs)
         }
 
         if (frame.code === 'blacklisted') {
-          this.#banned(frame.retryAfterMs, nowMs)
+          this.#handleBan(frame.retryAfterMs, nowMs)
         }
 
         return // Other fatal refusals are handled when they arrive again as close codes.
@@ -562,7 +495,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * Ends our membership and its links as soon as the ban frame arrives, because the socket's close
    * event can come seconds later.
    */
-  #banned(retryAfterMs: number, nowMs: number): void {
+  #handleBan(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
 
     const { socket } = this.#socket
@@ -572,6 +505,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
+  /** Tracks active senders and grace periods, and then applies the frame to the roster. */
   #receiveRosterFrame(frame: RosterFrame, nowMs: number): void {
     if (frame.kind === 'metadata') {
       // Every newcomer publishes its presence once, which does not make it an active sender.
@@ -593,8 +527,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emitEvents(this.#reader.read(frame), hello)
   }
 
+  /** Collects the frames of a new socket, until the last part of the roster has arrived. */
   #receiveWhileEntering(frame: Frame, nowMs: number): void {
-    this.#entryFrames.push(frame)
+    this.#framesBeforeEntering.push(frame)
 
     if (frame.kind === 'welcome') {
       this.#lastWelcome = frame
@@ -604,9 +539,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
+  /** Applies the welcome, the replay and the roster, and begins to send. */
   #enter(welcome: WelcomeFrame, nowMs: number): void {
-    const frames = this.#entryFrames
-    this.#entryFrames = []
+    const frames = this.#framesBeforeEntering
+    this.#framesBeforeEntering = []
     this.#unfinishedReplays = 0
     this.#highestTerm = Math.max(this.#highestTerm, welcome.connectedAtMs)
 
@@ -632,11 +568,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     // The roster does not say when a member lost its socket, so we assume that it just did.
     for (const { address, attendance, joinPosition } of this.roster.members()) {
-      if (attendance === 'absent' && joinPosition > 0) {
+      const isInCurrentLog = joinPosition > 0
+      if (attendance === 'absent' && isInCurrentLog) {
         this.#graceEndsMs.set(address, nowMs + RECONNECT_GRACE_MS)
       }
     }
 
+    // Our metadata may have changed while the socket was connecting.
     if (this.#joinedMetadata !== this.#metadata) {
       this.#sendMetadata()
     }
@@ -656,6 +594,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   // ---- sending ----------------------------------------------------------------------------------
+  //
+  // Frames wait in the send queue, which keeps to the room's rate limits. The send window also
+  // limits how many messages may be on their way at once.
 
   #sendToMember(kind: 'relay' | 'signal', to: string, payload: Uint8Array): void {
     const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
@@ -678,7 +619,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.outgoing.pushUrgent(encode(frame))
   }
 
-  #pause(retryAfterMs: number, nowMs: number): void {
+  #handleRateLimit(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
 
     // The dropped message may have contained our metadata or an append.
@@ -715,7 +656,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#window.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
 
-      if (nowMs - this.#receivedAtMs > REPLY_MS) {
+      // The socket pings soon after a send, to notice a dead connection. A reply needs no ping.
+      const isReply = nowMs - this.#receivedAtMs <= REPLY_MS
+      if (!isReply) {
         this.#socket.sent(nowMs)
       }
     }

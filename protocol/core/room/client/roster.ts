@@ -3,6 +3,9 @@
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
 // former member has not returned. We keep such members for one grace period, and then remove them.
+//
+// Members that we keep in this way are called *awaited*. The *log* is the room's numbered sequence
+// of joins and leaves, and a restart begins a new one.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -32,8 +35,9 @@ export interface KnownMember {
   readonly connectionId: string
   readonly peer: Uint8Array
   readonly session: Uint8Array
-  /** What the member presented when it joined. It is fixed for the member's stay. */
+  /** What the member presented when it joined. It is fixed until the member leaves. */
   readonly credentials: Uint8Array
+  /** The number by which the room's frames refer to the member. */
   address: number
   /** The position of the member's join in the log. 0 until it has returned after a restart. */
   joinPosition: number
@@ -56,6 +60,7 @@ export type Departure = 'left' | 'timeout' | 'revoked'
 export type RosterChange =
   | { readonly kind: 'arrived'; readonly member: KnownMember }
   | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
+  /** The member's metadata or rights have changed. */
   | { readonly kind: 'described'; readonly member: KnownMember }
   /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
@@ -87,10 +92,12 @@ export class Roster {
     return this.#byConnection.values()
   }
 
+  /** Looks up a member by its connection id. */
   of(connectionId: string): KnownMember | undefined {
     return this.#byConnection.get(connectionId)
   }
 
+  /** Looks up a member by its address in the current log. */
   at(address: number): KnownMember | undefined {
     return this.#byAddress.get(address)
   }
@@ -121,7 +128,7 @@ export class Roster {
 
   // ---- changes that the edge reports ------------------------------------------------------------
 
-  /** Adds or updates a member. */
+  /** Adds or updates a member from an entry that the edge has sent. */
   see(entry: RosterMember): RosterChange[] {
     const connectionId = toBase64url(entry.session)
     const known = this.of(connectionId)
@@ -158,6 +165,7 @@ export class Roster {
     return [...departures, ...entries.flatMap((entry) => this.#reconcileEntry(entry))]
   }
 
+  /** A member that the replay has already brought up to date can differ only in its metadata. */
   #reconcileEntry(entry: RosterMember): RosterChange[] {
     const known = this.at(entry.address)
     const isUpToDate =
@@ -202,7 +210,9 @@ export class Roster {
     member.address = entry.address
     member.joinPosition = entry.joinPosition
     member.connectedAtMs = entry.connectedAtMs
-    member.attendance = entry.connectedAtMs === 0 ? 'absent' : 'present'
+
+    const isReconnecting = entry.connectedAtMs === 0
+    member.attendance = isReconnecting ? 'absent' : 'present'
     this.#byAddress.set(member.address, member)
 
     if (member.attendance === 'present') {
@@ -241,6 +251,7 @@ export class Roster {
     return [{ kind: 'described', member }]
   }
 
+  /** Stores an endpoint's rights, which may arrive before the endpoint has joined. */
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
     const connectionId = toBase64url(session)
     const member = this.of(connectionId)
@@ -294,6 +305,7 @@ export class Roster {
       .map((member) => this.#depart(member, 'revoked'))
   }
 
+  /** Removes the members that have not returned within the grace period after a restart. */
   departAwaited(): RosterChange[] {
     return this.awaited().map((member) => this.#depart(member, 'timeout'))
   }

@@ -4,6 +4,9 @@
 // The queue stays within the room's rate limits. The room therefore refuses nothing, unless the
 // network delivers several seconds' worth of messages at once. The send window (send-window.ts)
 // limits the size of such a backlog.
+//
+// The room has two limits: one for bytes, and one for *tokens*, which price each message by the
+// work that it causes (../prices.ts).
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
@@ -61,14 +64,16 @@ export class SendQueue {
   /** Relayed frames and appends. */
   readonly #relayed = new Queue<Uint8Array>()
   readonly #unreliable = new Queue<Uint8Array>()
-  /** True if the last message had metadata, and no relayed frames. */
+  /** True if the last message had metadata and no relayed frames, which therefore go first now. */
   #isRelayedOverdue = false
   #bytes = 0
+  /** The memory that the relayed frames count against `WAITING_BYTES_MAX`. */
   #relayedCost = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
   #tokensPaidUntilMs = FULL
   #bytesPaidUntilMs = FULL
+  /** Nothing is sent before this time, because of a rate limit. */
   #notBeforeMs = 0
 
   get waitingBytes(): number {
@@ -86,7 +91,9 @@ export class SendQueue {
 
   /** Queues a frame behind the other reliable ones. Metadata replaces the queued metadata. */
   push(frame: Uint8Array): void {
-    if (frame[0] === FRAME.relay && this.#relayedCost > WAITING_BYTES_MAX) {
+    // Only relayed frames may be dropped, because their links resend them.
+    const isFull = this.#relayedCost > WAITING_BYTES_MAX
+    if (isFull && frame[0] === FRAME.relay) {
       return
     }
 
@@ -189,6 +196,7 @@ export class SendQueue {
       const hasMoreUrgentFrames = batch.frames.length > 0
 
       for (const frame of queue) {
+        // The totals of the batch if this frame is added.
         const isFirst = batch.frames.length === 0
         const bytes = batch.bytes + FRAME_LENGTH_BYTES + frame.length
         const chargedBytes =
@@ -196,6 +204,7 @@ export class SendQueue {
         const frameTokens = isFirst ? 0 : TOKEN_COST.batchedFrame
         const tokens = batch.tokens + frameTokens + extraTokenCost(frame, () => memberCount)
 
+        // The first frame is always taken, so that a large or expensive one cannot block the queue.
         const fits =
           batch.frames.length < BATCH_FRAMES_MAX &&
           bytes <= MESSAGE_BYTES_MAX &&

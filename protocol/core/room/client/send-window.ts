@@ -10,8 +10,8 @@
 // window closed for as long as the socket lives.
 
 /**
- * This is below the room's `REFUSALS_BURST`, so the socket stays open even if the room refuses a
- * whole window.
+ * The most messages that may be unconfirmed. This is below the number of refusals that the room
+ * tolerates (`REFUSALS_BURST`), so the socket stays open even if it refuses a whole window.
  */
 export const WINDOW_MESSAGES = 200
 /**
@@ -21,12 +21,13 @@ export const WINDOW_MESSAGES = 200
 export const FINAL_MESSAGES = 40
 
 export class SendWindow {
+  /** The messages that we have sent and that no pong has confirmed. */
   #unconfirmed = 0
   /**
    * The number of messages that the next pong confirms. Pongs all look alike, so only one ping may
    * be unanswered at a time.
    */
-  #beforePing: number | undefined
+  #confirmedByNextPong: number | undefined
 
   /** The number of messages that may be sent now. */
   get available(): number {
@@ -34,7 +35,7 @@ export class SendWindow {
   }
 
   get awaitsPong(): boolean {
-    return this.#beforePing !== undefined
+    return this.#confirmedByNextPong !== undefined
   }
 
   /**
@@ -50,11 +51,11 @@ export class SendWindow {
   }
 
   pingSent(): void {
-    this.#beforePing = this.#unconfirmed
+    this.#confirmedByNextPong = this.#unconfirmed
   }
 
   pongReceived(): void {
-    this.#unconfirmed -= this.#beforePing ?? 0
-    this.#beforePing = undefined
+    this.#unconfirmed -= this.#confirmedByNextPong ?? 0
+    this.#confirmedByNextPong = undefined
   }
 }

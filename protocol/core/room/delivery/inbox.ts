@@ -6,6 +6,9 @@
 // as a *copy* over the link, as a *frame* in the log, or both. An *addressed* message is for us
 // alone, and names the room-wide message that it follows.
 //
+// A *stream* is the messages of one sender and priority (incoming-stream.ts). A *placeholder* is a
+// frame without content, for a message that travels only over links.
+//
 // Invariants
 // 1. Each message is delivered or discarded exactly once. Messages with the same sender and
 //    priority are delivered in the order of their numbers.
@@ -17,11 +20,20 @@
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
-import { Queue } from '../../base/queue.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { MIB, NEVER } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
-import type { Position, Recipient } from './messages.ts'
+import type {
+  InboxEffect,
+  InboxInput,
+  ReceivedByLink,
+  ReceivedFrame,
+  UnreadableFrame,
+  UnreliableFrame,
+} from './inbox-interface.ts'
+import { IncomingStream, type WaitingMessage } from './incoming-stream.ts'
+
+export type { InboxEffect, InboxInput } from './inbox-interface.ts'
 
 /**
  * How long we wait for a message that the log appears to have lost. Its sender may still be
@@ -43,147 +55,12 @@ const FRAME_OVERHEAD_BYTES = 512
 /** Maximum number of departed senders whose counters we remember, to recognize their repeats. */
 const FORMER_SENDERS_MAX = 4_096
 
-interface FramePosition {
-  readonly sender: string
-  readonly stream: number
-  readonly number: number
-}
-
-interface ReceivedFrame<Message> extends FramePosition {
-  readonly kind: 'frame'
-  readonly previous: number
-  readonly byLink: readonly Recipient[]
-  /** Undefined if the frame is a placeholder. */
-  readonly message: Message | undefined
-  readonly bytes: number
-}
-
-interface ReceivedByLink<Message> {
-  readonly kind: 'linkMessage'
-  readonly sender: string
-  readonly position: Position
-  readonly message: Message
-}
-
-interface UnreadableFrame extends FramePosition {
-  readonly kind: 'unreadable'
-  /** False if the frame was sealed before its sender saw us join. */
-  readonly isForUs: boolean
-}
-
-interface UnreliableFrame<Message> {
-  readonly kind: 'unreliable'
-  readonly sender: string
-  readonly counter: number
-  readonly message: Message
-}
-
-export type InboxInput<Message> =
-  | ReceivedByLink<Message>
-  | ReceivedFrame<Message>
-  | UnreadableFrame
-  | UnreliableFrame<Message>
-  | { readonly kind: 'online'; readonly isOnline: boolean }
-  /** We could not read a part of the log. The host reports that loss itself. */
-  | { readonly kind: 'logGap' }
-  /**
-   * Nothing more will arrive from the sender. If we have blocked it, what it sends until it
-   * reappears does not count as lost.
-   */
-  | { readonly kind: 'removed'; readonly sender: string; readonly isBlocked: boolean }
-  /** We are leaving the room. The inbox can be reused for the next join. */
-  | { readonly kind: 'close' }
-  | { readonly kind: 'wake' }
-
-export type InboxEffect<Message> =
-  /**
-   * A `repeat` has been delivered or reported as missed before. A message to us alone is
-   * `overtaken` if we had stopped waiting for it, and delivering it now would break the order.
-   */
-  | { readonly kind: 'deliver' | 'repeat' | 'overtaken'; readonly message: Message }
-  | { readonly kind: 'missed'; readonly sender: string }
-
-/** A room-wide message that waits for its turn. */
-interface WaitingMessage<Message> {
-  readonly number: number
-  /** The message that must be delivered first. The numbers in between may be skipped. */
-  readonly previous: number
-  /** `awaited` is a frame that tells us to wait for the copy over the link. */
-  readonly source: 'link' | 'log' | 'awaited'
-  readonly message: Message | undefined
-  /** The number of bytes that count against `WAITING_BYTES_MAX`. */
-  readonly cost: number
-  readonly arrivedAtMs: number
-}
-
-/** A message to us alone that waits for the room-wide message with the number `after`. */
-interface AddressedMessage<Message> {
-  readonly after: number
-  readonly message: Message
-  readonly arrivedAtMs: number
-}
-
-/** The messages of one sender and priority. */
-class IncomingStream<Message> {
-  readonly sender: string
-  /** The number of the next room-wide message. */
-  next = 1
-  /**
-   * Whether we know at which number the sender's messages to us start. It is `unknown` until the
-   * first message after our join, and `anywhere` while we have blocked the sender.
-   */
-  start: 'known' | 'unknown' | 'anywhere' = 'unknown'
-  /** The numbers that we skipped because the first frame that we saw came after them. */
-  skipped = { from: 0, through: 0 }
-  lastDelivered = 0
-  /** The highest number that the link has mentioned. No copy up to it is still on its way. */
-  linkThrough = 0
-  /** How many gaps the log had had when it last gave us a frame of this stream. */
-  logGaps = 0
-  readonly addressed = new Queue<AddressedMessage<Message>>()
-  readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()
-  /** The total cost of the waiting room-wide messages. */
-  waitingBytes = 0
-  #lowestNumber = NEVER
-
-  constructor(sender: string) {
-    this.sender = sender
-  }
-
-  /** The waiting room-wide message with the lowest number. */
-  get head(): WaitingMessage<Message> | undefined {
-    return this.waitingByNumber.get(this.#lowestNumber)
-  }
-
-  put(waiting: WaitingMessage<Message>): void {
-    const replacedCost = this.waitingByNumber.get(waiting.number)?.cost ?? 0
-    this.waitingBytes += waiting.cost - replacedCost
-    this.waitingByNumber.set(waiting.number, waiting)
-    this.#lowestNumber = Math.min(this.#lowestNumber, waiting.number)
-  }
-
-  removeHead(): void {
-    this.waitingBytes -= this.head?.cost ?? 0
-    this.waitingByNumber.delete(this.#lowestNumber)
-
-    // Numbers are usually consecutive, so a search is rarely needed.
-    this.#lowestNumber++
-    if (this.waitingByNumber.has(this.#lowestNumber)) {
-      return
-    }
-
-    this.#lowestNumber = NEVER
-    for (const number of this.waitingByNumber.keys()) {
-      this.#lowestNumber = Math.min(this.#lowestNumber, number)
-    }
-  }
-}
-
 interface SenderState<Message> {
   /** By priority. They are created on first use, because most senders use only one. */
   readonly streams: IncomingStream<Message>[]
   /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
+  /** The highest counter of the sender's unreliable frames. Lower ones are repeats or late. */
   unreliableCounter: number
 }
 
@@ -194,6 +71,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** The streams that wait for a missing message, and since when. */
   readonly #stuck = new Map<IncomingStream<Message>, number>()
   #waitingBytes = 0
+  /** How often we have missed a part of the log, and when that last happened. */
   #logGaps = 0
   #gapAtMs = -NEVER
   #isOnline = false
@@ -216,12 +94,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   receive(input: InboxInput<Message>, nowMs: number): readonly InboxEffect<Message>[] {
     this.#effects = []
     this.#nowMs = nowMs
-    this.#receive(input)
+    this.#dispatch(input)
 
     return this.#effects
   }
 
-  #receive(input: InboxInput<Message>): void {
+  #dispatch(input: InboxInput<Message>): void {
     switch (input.kind) {
       case 'linkMessage':
         return this.#receiveByLink(input)
@@ -238,7 +116,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         this.#gapAtMs = this.#nowMs
         return
       case 'removed':
-        return this.#remove(input.sender, input.isBlocked)
+        return this.#remove(input.sender, input)
       case 'close':
         return this.#close()
       case 'wake':
@@ -248,7 +126,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   // ---- senders ----------------------------------------------------------------------------------
 
-  #sender(id: string): SenderState<Message> {
+  /** Returns the state of a sender, which is revived if it had left, and created if it is new. */
+  #senderState(id: string): SenderState<Message> {
     const known = this.#senders.get(id) ?? this.#former.get(id)
     const sender = known ?? { streams: [], alias: undefined, unreliableCounter: 0 }
 
@@ -258,17 +137,18 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #stream(sender: string, index: number): IncomingStream<Message> {
-    const { streams } = this.#sender(sender)
+    const { streams } = this.#senderState(sender)
     streams[index] ??= new IncomingStream(sender)
     return streams[index]
   }
 
-  #remove(id: string, isBlocked: boolean): void {
+  /** Delivers whatever the sender's streams still hold, and remembers only their counters. */
+  #remove(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
     if (!isBlocked && !this.#senders.has(id)) {
       return
     }
 
-    const sender = this.#sender(id)
+    const sender = this.#senderState(id)
     for (const index of PRIORITIES.keys()) {
       const stream = this.#stream(id, index)
       if (isBlocked) {
@@ -276,7 +156,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       }
 
       while (this.#stuck.has(stream)) {
-        this.#stopWaiting(stream)
+        this.#skipGap(stream)
       }
     }
 
@@ -286,7 +166,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #close(): void {
     for (const id of [...this.#senders.keys()]) {
-      this.#remove(id, false)
+      this.#remove(id, { isBlocked: false })
     }
 
     for (const stream of [...this.#former.values()].flatMap(({ streams }) => streams)) {
@@ -299,55 +179,74 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   // ---- arriving messages ------------------------------------------------------------------------
+  //
+  // Each reliable message is first added to its stream, and then delivered if its turn has come.
 
   #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
     const stream = this.#stream(sender, position.stream)
     const previous = position.kind === 'addressed' ? position.after : position.number - 1
 
+    // Nothing before this message is meant for us, so the stream starts here.
     if (position.isFirst || stream.start === 'anywhere') {
       stream.next = Math.max(stream.next, previous + 1)
       stream.start = 'known'
     }
 
     if (position.kind === 'roomWide') {
-      stream.linkThrough = Math.max(stream.linkThrough, position.number)
-      this.#add(stream, { number: position.number, previous, source: 'link', message, cost: 0 })
+      stream.highestByLink = Math.max(stream.highestByLink, position.number)
+      this.#addWaiting(stream, {
+        number: position.number,
+        previous,
+        source: 'link',
+        message,
+        cost: 0,
+      })
     } else {
-      this.#sender(sender).alias = position.alias
-      stream.linkThrough = Math.max(stream.linkThrough, previous)
+      this.#senderState(sender).alias = position.alias
+      stream.highestByLink = Math.max(stream.highestByLink, previous)
       stream.addressed.push({ after: previous, message, arrivedAtMs: this.#nowMs })
     }
 
-    this.#drain(stream)
+    this.#deliverReady(stream)
   }
 
+  /** Handles a message from the log. */
   #receiveFrame(frame: ReceivedFrame<Message>): void {
     const { number, previous, message } = frame
     const stream = this.#stream(frame.sender, frame.stream)
     stream.logGaps = this.#logGaps
 
-    const { alias } = this.#sender(frame.sender)
-    const isNamed = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const { alias } = this.#senderState(frame.sender)
+    const namesUs = frame.byLink.some((name) => name === alias || name === this.#connectionId)
 
     // A frame that names itself as its predecessor reports that its message is lost.
     const isLost = previous === number
 
+    const wasSkipped = number >= stream.skipped.from && number <= stream.skipped.through
+
     if (stream.start !== 'known') {
-      // A lost message that was meant for us must not be skipped like those before our join.
-      const through = isLost && isNamed ? number - 1 : previous
+      // This is the first frame that we see, so the earlier numbers are from before our join. A
+      // lost message that was meant for us must not be skipped like those.
+      const through = isLost && namesUs ? number - 1 : previous
       stream.skipped = { from: stream.next, through }
       stream.next = Math.max(stream.next, through + 1)
       stream.start = 'known'
-    } else if (number >= stream.skipped.from && number <= stream.skipped.through) {
+    } else if (wasSkipped) {
       // The edge dropped this frame at first, and we took its successor for the first one.
       stream.skipped = { from: 0, through: 0 }
       this.#reportLoss(stream)
     }
 
-    const isAwaited = isNamed && !isLost
+    const isAwaited = namesUs && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
-    this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
-    this.#drain(stream)
+    this.#addWaiting(stream, {
+      number,
+      previous,
+      source: isAwaited ? 'awaited' : 'log',
+      message,
+      cost,
+    })
+    this.#deliverReady(stream)
     this.#enforceMemoryLimit()
   }
 
@@ -356,12 +255,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       const heaviest = [...this.#stuck.keys()].reduce((largest, stream) =>
         stream.waitingBytes > largest.waitingBytes ? stream : largest,
       )
-      this.#stopWaiting(heaviest)
+      this.#skipGap(heaviest)
     }
   }
 
   /** If a message has arrived both ways, the copy from the link is the one that is kept. */
-  #add(
+  #addWaiting(
     stream: IncomingStream<Message>,
     arrival: Omit<WaitingMessage<Message>, 'arrivedAtMs'>,
   ): void {
@@ -382,44 +281,47 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     stream.put({ ...chosen, previous: Math.min(known.previous, waiting.previous) })
   }
 
-  #skipUnreadable({ sender, stream: index, number, isForUs }: UnreadableFrame): void {
-    const stream = this.#stream(sender, index)
+  /** Reports a frame that we cannot decrypt as lost, and moves its stream past it. */
+  #skipUnreadable(frame: UnreadableFrame): void {
+    const { number, isForUs } = frame
+    const stream = this.#stream(frame.sender, frame.stream)
     const isBeforeOurJoin = !isForUs && stream.start !== 'known'
-    if (isBeforeOurJoin || number < stream.next || stream.waitingByNumber.has(number)) {
+    const isAlreadyHandled = number < stream.next || stream.waitingByNumber.has(number)
+    if (isBeforeOurJoin || isAlreadyHandled) {
       return
     }
 
     this.#reportLoss(stream)
 
     while (stream.head !== undefined && stream.head.number < number) {
-      this.#stopWaiting(stream)
+      this.#skipGap(stream)
     }
 
     stream.next = Math.max(stream.next, number + 1)
-    this.#drain(stream)
+    this.#deliverReady(stream)
   }
 
-  #receiveUnreliable({ sender: id, counter, message }: UnreliableFrame<Message>): void {
-    const sender = this.#sender(id)
-    this.#emit(counter > sender.unreliableCounter ? 'deliver' : 'repeat', message)
-    sender.unreliableCounter = Math.max(sender.unreliableCounter, counter)
+  #receiveUnreliable({ sender, counter, message }: UnreliableFrame<Message>): void {
+    const state = this.#senderState(sender)
+    this.#emit(counter > state.unreliableCounter ? 'deliver' : 'repeat', message)
+    state.unreliableCounter = Math.max(state.unreliableCounter, counter)
   }
 
   // ---- order ------------------------------------------------------------------------------------
 
   /** Delivers everything that no longer waits for an earlier message. */
-  #drain(stream: IncomingStream<Message>): void {
+  #deliverReady(stream: IncomingStream<Message>): void {
     const nextBefore = stream.next
 
     for (let head = stream.head; head !== undefined; head = stream.head) {
       const isRepeat = head.number < stream.next
       const lacksPredecessor = head.previous >= stream.next
-      const isCopyComing = head.source === 'awaited' && stream.linkThrough < head.number
+      const isCopyComing = head.source === 'awaited' && stream.highestByLink < head.number
       if (!isRepeat && (lacksPredecessor || isCopyComing)) {
         break
       }
 
-      this.#takeHead(stream, head)
+      this.#deliverHead(stream, head)
     }
 
     this.#deliverAddressed(stream)
@@ -434,7 +336,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  #takeHead(
+  #deliverHead(
     stream: IncomingStream<Message>,
     { number, source, message, cost }: WaitingMessage<Message>,
   ): void {
@@ -458,10 +360,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       stream.lastDelivered = number
       this.#emit('deliver', message)
     } else if (source === 'awaited') {
+      // We have only the placeholder, and the copy that it promised will not come.
       this.#reportLoss(stream)
     }
   }
 
+  /** Delivers the addressed messages whose preceding room-wide messages are done. */
   #deliverAddressed({ addressed, next, lastDelivered }: IncomingStream<Message>): void {
     let first = addressed.at(0)
 
@@ -479,6 +383,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   // ---- losses -----------------------------------------------------------------------------------
+  //
+  // A stream that lacks a message waits for a limited time. It then reports the loss and moves on.
 
   /** Returns how long a stream waits for the message that holds it up. */
   #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
@@ -492,11 +398,14 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       return isPlaceholder && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
     }
 
+    // If the log has a later frame of this stream, or has had a gap since the last one, it has
+    // probably lost the missing message.
     const hasLogMovedOn = head !== undefined && head.source !== 'link'
     const seemsLost = hasLogMovedOn || stream.logGaps < this.#logGaps
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
   }
 
+  /** All waits begin again, because their length depends on whether we are online. */
   #setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
     for (const stream of this.#stuck.keys()) {
@@ -511,7 +420,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         continue
       }
 
-      this.#stopWaiting(stream)
+      this.#skipGap(stream)
 
       // The messages behind the next gap have been waiting too. If the clock started again for
       // each gap, a long outage would hold up the sender's new messages for minutes.
@@ -526,30 +435,33 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   /** Skips whatever the first waiting message waits for. */
-  #stopWaiting(stream: IncomingStream<Message>): void {
+  #skipGap(stream: IncomingStream<Message>): void {
     const { head } = stream
     const firstAddressed = stream.addressed.at(0)
     const missingThrough = Math.min(head?.previous ?? NEVER, firstAddressed?.after ?? NEVER)
 
-    if (missingThrough >= stream.next) {
+    // The stream lacks either an earlier message, or only the copy of the first waiting one.
+    const lacksEarlierMessage = missingThrough >= stream.next
+    if (lacksEarlierMessage) {
       this.#reportLoss(stream)
       stream.next = missingThrough + 1
     } else {
       // The copies of the later frames would follow on the same link, so we give up on all of them.
       for (const number of stream.waitingByNumber.keys()) {
-        stream.linkThrough = Math.max(stream.linkThrough, number)
+        stream.highestByLink = Math.max(stream.highestByLink, number)
       }
     }
 
     this.#stuck.delete(stream)
-    this.#drain(stream)
+    this.#deliverReady(stream)
   }
 
+  /** Emits `missed` at most once per input and sender, and never for a sender that we blocked. */
   #reportLoss({ sender, start }: IncomingStream<Message>): void {
-    const isReported = this.#effects.some(
+    const isAlreadyReported = this.#effects.some(
       (effect) => effect.kind === 'missed' && effect.sender === sender,
     )
-    if (start !== 'anywhere' && !isReported) {
+    if (start !== 'anywhere' && !isAlreadyReported) {
       this.#effects.push({ kind: 'missed', sender })
     }
   }

@@ -3,6 +3,9 @@
 //
 // On a link, a position is a CBOR array that precedes the application's message. In the room's log,
 // the stream and the number are in the signed header of the frame, and the rest is its plaintext.
+//
+// A *room-wide* message is for all members. It travels as a *copy* over each member's link, as a
+// *frame* in the log, or both. An *addressed* message is for one member, and always takes the link.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -61,6 +64,7 @@ export interface LoggedMessage {
   readonly presence?: Uint8Array | undefined
 }
 
+/** Prefixes an encoded message with its position. */
 export function withPosition(position: Position, message: Uint8Array): Uint8Array {
   const { stream, isFirst } = position
   const fields =
@@ -78,6 +82,7 @@ export function readPosition(value: unknown): Position | undefined {
     return undefined
   }
 
+  // Only the position of an addressed message has a fourth field.
   if (isCount(alias)) {
     return { kind: 'addressed', stream, isFirst, after: number, alias }
   }
@@ -89,11 +94,14 @@ export function readPosition(value: unknown): Position | undefined {
   return undefined
 }
 
+/** True if the value is the index of a priority. */
 export function isStream(value: unknown): value is number {
   return isCount(value) && value < PRIORITIES.length
 }
 
-/** The upper bound ensures that a counter can still be incremented without losing precision. */
+/**
+ * True for a non-negative integer that is small enough to be incremented without losing precision.
+ */
 export function isCount(value: unknown): value is number {
   return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
 }

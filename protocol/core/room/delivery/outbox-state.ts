@@ -1,5 +1,9 @@
 // What a room's outbox (outbox.ts) remembers about its messages and their recipients, and the part
 // of that which it hands over to its successor when we leave the room and join it again.
+//
+// A *room-wide* message reaches a member as a *copy* over its link, or as a *frame* in the room's
+// log. A frame without content is a *placeholder*, which tells members to wait for their copies. An
+// *addressed* message is for one member. Each priority is a *stream* with its own order.
 
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
@@ -48,6 +52,7 @@ export interface OutboxMember {
   /** A random number by which our frames name the member, without revealing it to the others. */
   readonly alias: number
   readonly streams: readonly MemberStream[]
+  /** True once the member has acknowledged an addressed message, which carries its alias. */
   knowsAlias: boolean
   /** The total size of the link messages that have no outcome yet. */
   pendingBytes: number
@@ -65,23 +70,32 @@ export interface RetainedMessage extends SendRequest {
   readonly sentAtMs: number
   /** True if every member was sent a copy. Otherwise they depend on the log. */
   readonly isCopied: boolean
-  /** True if the log may get only a placeholder. */
+  /**
+   * True if the log may get only a placeholder, because the message is large or a link is
+   * backlogged.
+   */
   readonly isBulky: boolean
   /** The members that were sent a copy and have not answered it. */
   readonly unanswered: Map<OutboxMember, 'pending' | 'failed'>
-  /** The members that must first get an addressed message, with its serial number. */
+  /**
+   * The members to which an earlier addressed message was still on its way, each with that
+   * message's serial number. This message must not overtake it.
+   */
   readonly blockers: ReadonlyMap<OutboxMember, number>
-  /** The `previous` of the frame, which is fixed by the first attempt to append it. */
+  /** The number of the frame before this one in the log. The first attempt to append fixes it. */
   previous?: number
   /** The id of the current attempt to append it. */
   append?: number | undefined
 }
 
-/** An attempt to append a message to the log. It lasts from sealing until the edge confirms it. */
+/**
+ * An attempt to append a message to the log. It lasts from encryption until the edge confirms it.
+ */
 export interface AppendAttempt {
   readonly message: RetainedMessage
   readonly bytes: number
   readonly isPlaceholder: boolean
+  /** True once the frame has been encrypted and handed to the socket. */
   isSealed: boolean
 }
 

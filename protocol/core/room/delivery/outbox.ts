@@ -5,6 +5,10 @@
 // rooms use copies and fall back to the log, while large rooms use the log from the start. A frame
 // without content is a *placeholder*, which only tells members to wait for their copies.
 //
+// An *addressed* message is for one member, and always takes its link. Each priority is a *stream*
+// with its own order. To *seal* a frame is to encrypt it with the room key, which can take a while
+// if that key is being replaced.
+//
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
 //    message, or if we are the only member of the room.
@@ -19,13 +23,8 @@ import { KIB, NEVER } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
-import {
-  type LoggedMessage,
-  type Position,
-  RECIPIENT_BYTES_MAX,
-  type Recipient,
-  withPosition,
-} from './messages.ts'
+import { type Position, RECIPIENT_BYTES_MAX, type Recipient, withPosition } from './messages.ts'
+import type { LinkOutcome, OutboxEffect, OutboxInput, SendOutcome } from './outbox-interface.ts'
 import {
   type AppendAttempt,
   copyForHandover,
@@ -43,6 +42,14 @@ import {
   remainingBlockers,
   type SendRequest,
 } from './outbox-state.ts'
+
+export type {
+  LinkOutcome,
+  OutboxEffect,
+  OutboxInput,
+  SealRequest,
+  SendOutcome,
+} from './outbox-interface.ts'
 
 /**
  * Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends
@@ -74,65 +81,13 @@ const RESEAL_WITHIN_MS = 90_000
 /** Maximum number of retained messages per priority. Dropping one causes a `missed` event. */
 const RETAINED_MAX = 10_000
 
-/**
- * `rejected` means that the member does not want the message, and `absent` that it did not list us
- * at the time. After `failed`, it may or may not have the message.
- */
-export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
-
-export type OutboxInput =
-  | ({ readonly kind: 'sendAll' } & SendRequest)
-  | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
-  /** The caller has stopped waiting for the result. The message may still arrive. */
-  | { readonly kind: 'cancel'; readonly token: number }
-  /** `stay` differs each time that the member's application joins the room. */
-  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
-  | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
-  /** Whether the room has members that we have blocked. They hold the room key too. */
-  | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
-  | { readonly kind: 'online'; readonly isOnline: boolean }
-  | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
-  | { readonly kind: 'sealed'; readonly append: number; readonly frame: Uint8Array }
-  | { readonly kind: 'appended'; readonly append: number }
-  /** The edge has dropped something that we sent. */
-  | { readonly kind: 'throttled' }
-  /** We are about to leave, so members cannot count on our links any longer. */
-  | { readonly kind: 'closing' }
-  | { readonly kind: 'wake' }
-
-/**
- * A send succeeds when a `member` or the `edge` has received the message, or when the room is
- * `empty`. `unreachable` means that nobody confirmed it.
- */
-export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
-
-export interface SealRequest extends LoggedMessage {
-  readonly kind: 'seal'
-  /** Identifies this attempt to append the message. */
-  readonly append: number
-  readonly stream: number
-  readonly number: number
-  /** True if no former member may be able to read the frame. */
-  readonly withoutFormerMembers: boolean
-  /** True for the first frame since we entered the room, which should carry our presence. */
-  readonly isIntroduction: boolean
-}
-
-export type OutboxEffect =
-  | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
-  | SealRequest
-  /** Append a loss notice, so that members which lack this message report it as missed. */
-  | { readonly kind: 'reportLoss'; readonly stream: number; readonly number: number }
-  /** The frames that are being sealed are no longer needed. */
-  | { readonly kind: 'cancelSeals' }
-  | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
-  | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
-
 export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #random: Random
   readonly #streams: readonly OutgoingStream[]
-  /** `Handover.firsts` of the previous outbox, until we have entered the room. */
-  readonly #earlierFirsts: Map<string, readonly number[]>
+  /**
+   * From our previous membership: the first number in each stream that is meant for each member.
+   */
+  readonly #inheritedFirstNumbers: Map<string, readonly number[]>
   readonly #members = new Map<string, OutboxMember>()
   /**
    * Members whose grace period ended while we were offline. If the rest of the replay shows that
@@ -151,13 +106,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   /** The frames that are being sealed or are on their way to the edge, by their ids. */
   readonly #appends = new Map<number, AppendAttempt>()
   #appendBytes = 0
+  /** While we are closing, when we give up on the messages that still have no key. */
   #reportLossesAtMs = NEVER
   /** False once the socket may close before another loss notice is sent. */
   #canReportLoss = true
   #lastAppendId = 0
+  /** The serial number of the last link message. */
   #serial = 0
   #isOnline = false
+  /** True once a frame with our presence is on its way to the log. */
   #isIntroduced = false
+  /** True if the room has a member that we have blocked. */
   #hasBlocked = false
   #nowMs = 0
   #effects: OutboxEffect[] = []
@@ -165,7 +124,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   constructor(handover: Handover, random: Random) {
     this.#random = random
     this.#streams = handover.streams
-    this.#earlierFirsts = new Map(handover.firsts)
+    this.#inheritedFirstNumbers = new Map(handover.firsts)
   }
 
   /** True if every room-wide message has reached the log or all members. */
@@ -175,7 +134,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Returns a copy of the state that the next outbox needs if we join the room again. */
   handOver(): Handover {
-    const firsts = new Map(this.#earlierFirsts)
+    const firsts = new Map(this.#inheritedFirstNumbers)
     for (const { stay, streams } of this.#members.values()) {
       const firstNumbers = streams.map(({ first }) => first)
       firsts.set(stay, firstNumbers)
@@ -196,7 +155,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
     this.#effects = []
     this.#nowMs = nowMs
-    this.#receive(input)
+    this.#dispatch(input)
 
     if (this.#isOnline) {
       for (const stream of this.#streams) {
@@ -207,7 +166,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     return this.#effects
   }
 
-  #receive(input: OutboxInput): void {
+  #dispatch(input: OutboxInput): void {
     switch (input.kind) {
       case 'sendAll':
         return this.#sendAll(input)
@@ -232,7 +191,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       case 'blockedChanged':
         this.#hasBlocked = input.hasBlocked
-        return this.#audienceChanged()
+        return this.#restartUnsealedAppends()
 
       case 'online':
         return this.#setOnline(input.isOnline)
@@ -241,10 +200,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#linkSettled(input.message, input.outcome)
 
       case 'sealed':
-        return this.#sealed(input.append, input.frame)
+        return this.#appendSealedFrame(input.append, input.frame)
 
       case 'appended':
-        return this.#appended(input.append)
+        return this.#confirmAppend(input.append)
 
       case 'throttled':
         return this.#restartAppends(() => true)
@@ -252,6 +211,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       case 'closing':
         this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
 
+        // Everything that a member may still lack goes to the log now.
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
@@ -259,11 +219,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return
 
       case 'wake':
-        return this.#expire()
+        return this.#handleTimeouts()
     }
   }
 
   // ---- members and the edge ---------------------------------------------------------------------
+  //
+  // A member is sent only the messages that are numbered after it was added.
 
   #addMember(id: string, stay: string): void {
     this.#timedOut.delete(id)
@@ -274,7 +236,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     this.#removeMember(id)
 
-    const firsts = this.#earlierFirsts.get(stay)
+    const firsts = this.#inheritedFirstNumbers.get(stay)
     const streams = this.#streams.map(({ count }, index) => ({
       first: firsts?.[index] ?? count + 1,
       pending: new Set<LinkMessage>(),
@@ -285,11 +247,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const alias = randomU32(this.#random)
     this.#members.set(id, { id, stay, alias, streams, knowsAlias: false, pendingBytes: 0 })
-    this.#audienceChanged()
+    this.#restartUnsealedAppends()
   }
 
-  /** A frame that is still waiting for its key would become readable by the new member. */
-  #audienceChanged(): void {
+  /**
+   * Called when the possible readers change. A frame that is still waiting for its key would become
+   * readable by a member that was not sent a copy, so its content must be decided again.
+   */
+  #restartUnsealedAppends(): void {
     const appends = [...this.#appends.values()]
     if (appends.some(({ isSealed, message }) => !isSealed && message.isCopied)) {
       this.#restartAppends(({ isSealed }) => !isSealed)
@@ -333,7 +298,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // The replay has confirmed the frames that arrived before we lost the socket.
     this.#restartAppends(() => true)
     this.#isIntroduced = false
-    this.#earlierFirsts.clear()
+    this.#inheritedFirstNumbers.clear()
 
     for (const send of this.#unsent.splice(0)) {
       this.#sendAll(send)
@@ -346,6 +311,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const { token } = send
     this.#removeTimedOut()
 
+    // While we are offline, we cannot know that the room is empty. Later sends queue behind a
+    // deferred one, so that they keep their order.
     const isAlone = this.#members.size === 0
     const mustDefer = !this.#isOnline && (isAlone || this.#unsent.length > 0)
 
@@ -361,19 +328,22 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Numbers a room-wide message, and decides whether it travels as copies or through the log. */
-  #distribute({ token, stream: index, data }: SendRequest): void {
+  #distribute(send: SendRequest): void {
+    const { token, data } = send
     const members = [...this.#members.values()]
-    const stream = this.#stream(index)
-    const blockers = findBlockers(members, index)
+    const stream = this.#stream(send.stream)
 
-    const isLarge = members.length >= SMALL_ROOM_PEERS_MAX
+    // The blockers are the members to which an earlier addressed message is still on its way.
+    const blockers = findBlockers(members, send.stream)
+
+    const isLargeRoom = members.length >= SMALL_ROOM_PEERS_MAX
     const fitsFrame = data.length + RECIPIENT_BYTES_MAX * blockers.size <= FRAME_DATA_BYTES_MAX
-    const isCopied = !isLarge || !fitsFrame
+    const isCopied = !isLargeRoom || !fitsFrame
     const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
 
     const message: RetainedMessage = {
       token,
-      stream: index,
+      stream: send.stream,
       data,
       number: ++stream.count,
       sentAtMs: this.#nowMs,
@@ -397,6 +367,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
+  /** Stores a message. Beyond the limit, the oldest one is dropped and counts as lost. */
   #retain(message: RetainedMessage): void {
     const stream = this.#stream(message.stream)
     stream.retained.set(message.number, message)
@@ -411,7 +382,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendCopies(message: RetainedMessage, members: readonly OutboxMember[]): void {
     const { stream, number, data } = message
 
-    // The members share these bytes, because a message can be large.
+    // A message can be large, so the members share its two possible encodings, by `isFirst`.
     const encodings = new Map<boolean, Uint8Array>()
 
     for (const member of members) {
@@ -481,13 +452,18 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   // ---- outcomes of link messages ----------------------------------------------------------------
+  //
+  // A copy that is answered needs nothing more. One that fails or takes too long raises its
+  // stream's `dueThrough`, which sends the message to the log.
 
+  /** Handles the outcome of a copy or an addressed message. */
   #linkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
     const stream = this.#stream(sent.stream)
     const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
 
     // One acknowledgement is enough, as long as we can still report a loss to the other members.
-    if (outcome === 'delivered' && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
+    const isAcknowledged = outcome === 'delivered'
+    if (isAcknowledged && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
       this.#settle(sent.token, 'member')
     }
 
@@ -505,7 +481,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     // Every addressed message carries the alias.
-    if (outcome === 'delivered' && !sent.isRoomWide) {
+    if (isAcknowledged && !sent.isRoomWide) {
       member.knowsAlias = true
     }
 
@@ -545,7 +521,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #expire(): void {
+  #handleTimeouts(): void {
     if (this.#reportLossesAtMs <= this.#nowMs) {
       this.#reportLossesAtMs = NEVER
       this.#canReportLoss = false
@@ -570,6 +546,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   // ---- the log ----------------------------------------------------------------------------------
+  //
+  // An append has three steps: we request `seal`, the host returns the frame as `sealed`, and the
+  // edge confirms it as `appended`. An attempt can be abandoned and restarted at any step.
 
   /** Appends the messages that are due, in order, as far as the window allows. */
   #appendDueMessages(stream: OutgoingStream): void {
@@ -595,9 +574,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   /** Reports the last message of each stream that is not logged, unless its call can still fail. */
   #reportLosses(): void {
     for (const { retained } of this.#streams) {
-      const lost = [...retained.values()].findLast(
-        (message) => !this.#unsettled.has(message.token) && !this.#currentAppend(message)?.isSealed,
-      )
+      const lost = [...retained.values()].findLast((message) => {
+        const isCallerWaiting = this.#unsettled.has(message.token)
+        const isOnItsWayToLog = this.#currentAppend(message)?.isSealed
+        return !isCallerWaiting && !isOnItsWayToLog
+      })
+
       if (lost !== undefined) {
         this.#effects.push({ kind: 'reportLoss', stream: lost.stream, number: lost.number })
       }
@@ -608,11 +590,15 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #isCoveredByNext({ retained, dueThrough }: OutgoingStream, message: RetainedMessage): boolean {
     const next = retained.get(message.number + 1)
     const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
-    const isNew = message.previous === undefined
+    const isFirstAttempt = message.previous === undefined
 
-    return message.isBulky && isNew && isNextPlaceholder && !hasFailedCopy(message)
+    return message.isBulky && isFirstAttempt && isNextPlaceholder && !hasFailedCopy(message)
   }
 
+  /**
+   * Asks the host to seal a frame for the message. The frame holds the message itself, is a
+   * placeholder, or reports the message as lost. In the last case it names itself as `previous`.
+   */
   #startAppend(stream: OutgoingStream, message: RetainedMessage): void {
     const { number } = message
     const data = this.#mayLogData(message) ? message.data : undefined
@@ -650,16 +636,20 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Returns false if the log may get only a placeholder for the message. */
   #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: RetainedMessage): boolean {
+    // A message does not age while its caller is waiting for it.
     const ageMs = this.#unsettled.has(token) ? 0 : this.#nowMs - sentAtMs
     if (ageMs >= LINK_TTL_MS) {
       return false
     }
 
-    // The room that we have joined again may have other members, and even another password.
-    if (!isCopied && token !== HANDED_OVER && ageMs < RESEAL_WITHIN_MS) {
+    // A recent message that was meant for the log may be read by anyone in the room. That does not
+    // hold after we have joined again, when the room may even have another password.
+    const isFromEarlierJoin = token === HANDED_OVER
+    if (!isCopied && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS) {
       return true
     }
 
+    // Any other message must not become readable by someone for whom it was not meant.
     const members = [...this.#members.values()]
     const hasNewcomer = members.some((member) => memberStream(member, stream).first > number)
     return !isBulky && !hasNewcomer && !this.#hasBlocked
@@ -673,7 +663,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     })
   }
 
-  #sealed(id: number, frame: Uint8Array): void {
+  #appendSealedFrame(id: number, frame: Uint8Array): void {
     const append = this.#appends.get(id)
     if (append !== undefined && this.#isOnline) {
       append.isSealed = true
@@ -681,12 +671,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #appended(id: number): void {
+  #confirmAppend(id: number): void {
     const append = this.#appends.get(id)
     if (append === undefined) {
       return
     }
 
+    // A placeholder does not deliver the message, so the result then depends on the copies.
     const { message, isPlaceholder } = append
     if (!isPlaceholder) {
       this.#settle(message.token, 'edge')
@@ -723,11 +714,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- bookkeeping ------------------------------------------------------------------------------
 
+  /** Stops retaining a message. */
   #release(message: RetainedMessage): void {
     this.#endAppend(message)
     this.#stream(message.stream).retained.delete(message.number)
   }
 
+  /** Reports the outcome of a send, unless it has one already or was cancelled. */
   #settle(token: number, outcome: SendOutcome): void {
     if (this.#unsettled.has(token)) {
       this.#effects.push({ kind: 'settled', token, outcome })

@@ -1,6 +1,10 @@
 // The keys of one epoch. An epoch begins with a random secret, which goes to its *founders*: the
 // members that are in the room at the time. Each later join advances the key by one *step*, with a
 // one-way function. A member holds the keys from its own step on, and cannot compute earlier ones.
+//
+// A *holder* is a member that may have a key: a founder, or a member that was added at some step.
+// Members are identified by their member hashes. Presence has a separate key, which stays the same
+// for the whole epoch.
 
 import {
   type FrameKey,
@@ -20,18 +24,22 @@ import type { KeyGrant } from './messages.ts'
 export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presence'>
 
 export class KeyChain {
+  /** The key that encrypts the members' presence during this epoch. */
   readonly presence: FrameKey
+  /** The hash of the list of founders. */
   readonly listHash: string
   readonly #founders: readonly string[]
+  /** The members that joined after the epoch began, in order. Each one caused one step. */
   readonly #added: string[] = []
   /** The step from which each member holds the keys. Founders have step 0. */
   readonly #stepByHolder = new Map<string, number>()
   /** We have no keys from before this step. */
   readonly #firstStep: number
+  /** One key for each step from `#firstStep` on. */
   readonly #keys: RoomKey[] = []
   readonly #stepByKeyId = new Map<string, number>()
 
-  /** Starts a new epoch from a random secret. */
+  /** Starts a new epoch from a random secret. `tag` identifies the room. */
   static create(tag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
     const presence = presenceSecret(secret)
     return new KeyChain(tag, { founders, added: [], step: 0, secret, presence })
@@ -118,6 +126,7 @@ export class KeyChain {
       return undefined
     }
 
+    // If we joined later than the member, we can supply only the keys from our own step on.
     const memberStep = this.#stepByHolder.get(member) ?? lastStep
     const step = Math.max(memberStep, this.#firstStep)
     const key = this.#keys[step - this.#firstStep] as RoomKey
@@ -131,6 +140,7 @@ export class KeyChain {
     }
   }
 
+  /** Overwrites all secrets with zeros. */
   erase(): void {
     for (const { secret } of [...this.#keys, this.presence]) {
       secret.fill(0)

@@ -9,7 +9,7 @@ import { concat } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 
 const NONCE_BYTES = 16
-const PROOF_AT = SIZES.idPreimage + NONCE_BYTES
+const PROOF_OFFSET = SIZES.idPreimage + NONCE_BYTES
 
 /** An endpoint in a room, with the credentials that it presented when it joined. */
 export interface Presenter {
@@ -31,17 +31,19 @@ export function isGuest({ credentials }: Pick<Presenter, 'credentials'>): boolea
   return credentials.length === 0
 }
 
+/** Returns the bytes whose hash is the member's peer id. */
 export function preimageOf(credentials: Uint8Array): Uint8Array {
   return credentials.subarray(0, SIZES.idPreimage)
 }
 
+/** The result is empty if the member joined without a password. */
 export function passwordProofOf(credentials: Uint8Array): Uint8Array {
-  return credentials.subarray(PROOF_AT)
+  return credentials.subarray(PROOF_OFFSET)
 }
 
 /** True if the member claims to have a password. Only those who know it can check the claim. */
 export function hasPasswordProof(credentials: Uint8Array): boolean {
-  return credentials.length > PROOF_AT
+  return credentials.length > PROOF_OFFSET
 }
 
 /**
@@ -49,5 +51,5 @@ export function hasPasswordProof(credentials: Uint8Array): boolean {
  * README calls them `stay`. Both the member hash and the password proof cover them.
  */
 export function membershipBytes({ peer, session, credentials }: Presenter): Uint8Array {
-  return concat([peer, session, credentials.subarray(0, PROOF_AT)])
+  return concat([peer, session, credentials.subarray(0, PROOF_OFFSET)])
 }

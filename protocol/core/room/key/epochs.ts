@@ -8,6 +8,9 @@
 //
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
 // hostile record can delay us but cannot expose our messages.
+//
+// Waits for other members are measured in *patiences*. A patience is one second, or longer on an
+// overloaded device. An *outsider* is someone who holds a key but is not in the room.
 
 import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
@@ -38,7 +41,7 @@ const URGENT_SPEEDUP = 4
  * After this many announced keys in a row were missing or useless, a member that is waiting to send
  * starts its own epoch, whatever the others announce.
  */
-const WITHHELD_KEYS_MAX = 2
+const FAILED_ANNOUNCEMENTS_MAX = 2
 
 export interface EpochsOptions {
   readonly tag: Uint8Array
@@ -54,6 +57,7 @@ export interface EpochContext {
   readonly seen: LogPosition
   /** The unit of all waits for other members (limits.ts). */
   readonly patienceMs: number
+  /** True if the application wants to send, but we have no key that it may use. */
   readonly hasWaitingSender: boolean
   readonly nowMs: number
 }
@@ -65,8 +69,12 @@ interface Announcement {
   /** True if we joined after the record was made, and so cannot get the epoch's first key. */
   readonly isBeforeOurJoin: boolean
   fetch?: Fetch | undefined
-  /** Since when we have been fetching this key, or that of a record which it has replaced. */
+  /**
+   * Since when we have been fetching this key, or that of a record which it has replaced. `NEVER`
+   * until a fetch has started.
+   */
   awaitedSinceMs: number
+  /** True once the key has taken so long that we no longer hold back our own epoch for it. */
   isOverdue: boolean
 }
 
@@ -74,6 +82,7 @@ interface Announcement {
 interface PendingEpoch {
   readonly epoch: Epoch
   readonly seen: LogPosition
+  /** When we appended the record. */
   readonly sentAtMs: number
 }
 
@@ -81,12 +90,12 @@ export class Epochs {
   readonly #options: EpochsOptions
   readonly #store: KeyStore
   /** A newcomer's request for whichever key is current. */
-  #firstFetch: Fetch | undefined
+  #newcomerFetch: Fetch | undefined
   #announcement: Announcement | undefined
   /** The position of the last record that won. */
   #lastWinnerAt: LogPosition | undefined
   /** How many announced keys in a row were missing or useless. */
-  #withheldKeys = 0
+  #failedAnnouncements = 0
   /** The token bucket for fetching announced keys while no epoch is due. */
   #unexpectedPaidUntilMs = FULL
   #pendingEpoch: PendingEpoch | undefined
@@ -94,7 +103,7 @@ export class Epochs {
   #turn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we first noticed that another member keeps using a different epoch. */
   #disagreedAtMs = NEVER
-  #wantsNoOutsiders = false
+  #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
   /** The number of epochs that have been current. */
   count = 0
@@ -109,13 +118,13 @@ export class Epochs {
   }
 
   get fetches(): Fetch[] {
-    return [this.#firstFetch, this.#announcement?.fetch].filter((fetch) => fetch !== undefined)
+    return [this.#newcomerFetch, this.#announcement?.fetch].filter((fetch) => fetch !== undefined)
   }
 
   /** True while a key is on its way that will probably become current. */
   get isExpectingKey(): boolean {
     const isAnnounced = this.#announcement?.fetch !== undefined && !this.#announcement.isOverdue
-    return isAnnounced || this.#firstFetch !== undefined
+    return isAnnounced || this.#newcomerFetch !== undefined
   }
 
   // ---- events in the room -----------------------------------------------------------------------
@@ -131,15 +140,15 @@ export class Epochs {
     const mayHold = ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, self.joinedAt)
     const hasEarlierMember = this.#options.members.reachable().some(mayHold)
     if (this.#store.current === undefined && hasEarlierMember) {
-      this.#firstFetch = new Fetch({ wanted: CURRENT, mayHold, madeAt: self.joinedAt }, nowMs)
+      this.#newcomerFetch = new Fetch({ wanted: CURRENT, mayHold, madeAt: self.joinedAt }, nowMs)
     } else {
-      this.#firstFetch = undefined
+      this.#newcomerFetch = undefined
     }
   }
 
   /** Makes an epoch due at once if anybody outside the room holds the current key. */
   excludeOutsiders(): void {
-    this.#wantsNoOutsiders = true
+    this.#mustExcludeOutsiders = true
   }
 
   /** Notes that a frame was sealed under one of an epoch's keys. */
@@ -149,9 +158,11 @@ export class Epochs {
       this.#wakeAtMs = Math.min(this.#wakeAtMs, nowMs + EPOCH_USE_MS - EPOCH_LEAD_MS)
     }
 
+    // If a member keeps using another epoch, the room is split, and a new epoch will reunite it.
     const { current } = this.#store
     const isOtherChain = current !== undefined && !epoch.chain.key(current.chain.newest.id)
-    if (isOtherChain && nowMs > epoch.sinceMs + DISAGREEMENT_PATIENCES * patienceMs) {
+    const hasHadTimeToSwitch = nowMs > epoch.sinceMs + DISAGREEMENT_PATIENCES * patienceMs
+    if (isOtherChain && hasHadTimeToSwitch) {
       this.#disagreedAtMs = Math.min(this.#disagreedAtMs, nowMs)
     }
   }
@@ -163,8 +174,14 @@ export class Epochs {
     position: LogPosition,
     { self, nowMs }: EpochContext,
   ): void {
-    const isPlausible = isAfter(position, record.seen) && nowMs >= announcer.distrustedUntilMs
-    if (!isPlausible || this.#isSuperseded(record.seen) || !chargeRecord(announcer, nowMs)) {
+    // An honest announcer can have seen only entries that precede its record.
+    const isPlausible = isAfter(position, record.seen)
+    const isTrusted = nowMs >= announcer.distrustedUntilMs
+    if (!isPlausible || !isTrusted || this.#isSuperseded(record.seen)) {
+      return
+    }
+
+    if (!takeRecordToken(announcer, nowMs)) {
       return
     }
 
@@ -179,7 +196,7 @@ export class Epochs {
     const awaitedSinceMs = replaced?.isOverdue === false ? replaced.awaitedSinceMs : NEVER
 
     // Nor may records push back our turn for ever, once their keys have failed to come.
-    if (this.#withheldKeys < WITHHELD_KEYS_MAX) {
+    if (this.#failedAnnouncements < FAILED_ANNOUNCEMENTS_MAX) {
       this.#turn = undefined
     }
 
@@ -194,6 +211,7 @@ export class Epochs {
     }
   }
 
+  /** Adopts the epoch that we have started, if its record has won. */
   ownRecordLogged(position: LogPosition, nowMs: number): void {
     const pending = this.#pendingEpoch
     this.#pendingEpoch = undefined
@@ -202,7 +220,9 @@ export class Epochs {
       return
     }
 
-    const isStuck = this.#withheldKeys >= WITHHELD_KEYS_MAX && !this.#store.usable(nowMs)
+    // If the winners' keys keep failing us and we cannot send, we use our own even if it has lost.
+    const isStuck =
+      this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX && !this.#store.usable(nowMs)
     if (isStuck || !this.#isSuperseded(pending.seen)) {
       this.#lastWinnerAt = position
       this.#announcement = undefined
@@ -212,7 +232,7 @@ export class Epochs {
 
   /** True if a chain is a valid answer to one of our fetches. */
   isAnswer(chain: KeyChain, fetch: Fetch): boolean {
-    return fetch === this.#firstFetch || this.#isAnnounced(chain)
+    return fetch === this.#newcomerFetch || this.#isAnnounced(chain)
   }
 
   /**
@@ -224,44 +244,50 @@ export class Epochs {
       this.#announcement = undefined
     }
 
-    // A key that is already due for replacement counts as withheld. Otherwise a member could take
+    // A key that is already due for replacement counts as a failure. Otherwise a member could take
     // every turn by announcing such keys.
     if (isAnnounced && isExpiring(epoch, nowMs)) {
-      this.#withheldKeys += 1
+      this.#failedAnnouncements += 1
     }
 
-    const isFirst = fetch !== undefined && fetch === this.#firstFetch
+    const answersNewcomerFetch = fetch !== undefined && fetch === this.#newcomerFetch
+    const wasAwaited = answersNewcomerFetch || isAnnounced
+
+    // We do not trade a key that we may send under for one that is about to end even sooner.
     const usable = this.#store.usable(nowMs)
     const isWorse =
       isExpiring(epoch, nowMs) &&
       usable !== undefined &&
       sendDeadlineMs(epoch) < sendDeadlineMs(usable)
-    if (epoch.state === 'spare' && (isFirst || isAnnounced) && !isWorse) {
+    if (epoch.state === 'spare' && wasAwaited && !isWorse) {
       this.#adopt(epoch, nowMs)
     }
   }
 
   // ---- timers -----------------------------------------------------------------------------------
+  //
+  // `advance` first checks on the keys that we are waiting for, and then decides whether it is our
+  // turn to start an epoch. Each deadline that it looks at also schedules the next wake-up.
 
   /** Does what has become due. Returns a record if we must append one to the log. */
-  advance(situation: EpochContext): EpochRecord | undefined {
+  advance(context: EpochContext): EpochRecord | undefined {
     this.#wakeAtMs = NEVER
 
     if (this.#store.current?.outsiders.size === 0) {
-      this.#wantsNoOutsiders = false
+      this.#mustExcludeOutsiders = false
     }
 
-    this.#watchFirstFetch(situation)
-    this.#watchAnnouncement(situation)
+    this.#watchNewcomerFetch(context)
+    this.#watchAnnouncement(context)
 
-    if (!this.#updateTurn(situation)) {
+    if (!this.#updateTurn(context)) {
       return undefined
     }
 
-    const record = this.#startEpoch(situation)
+    const record = this.#startEpoch(context)
 
     // The state has changed, so this schedules the next wake-up, such as the record's timeout.
-    this.#updateTurn(situation)
+    this.#updateTurn(context)
     return record
   }
 
@@ -278,8 +304,8 @@ export class Epochs {
    * Ends a newcomer's fetch if it has failed. We wait longer once any member has acknowledged the
    * request. If slow members were mistaken for frozen ones, every newcomer would start an epoch.
    */
-  #watchFirstFetch({ patienceMs, nowMs }: EpochContext): void {
-    const fetch = this.#firstFetch
+  #watchNewcomerFetch({ patienceMs, nowMs }: EpochContext): void {
+    const fetch = this.#newcomerFetch
     if (fetch === undefined) {
       return
     }
@@ -290,7 +316,7 @@ export class Epochs {
     const hasNobodyToAsk =
       fetch.isIdle && !this.#options.members.reachable().some(fetch.options.mayHold)
     if (hasNobodyToAsk || this.#isDueOrSchedule(endsAtMs, nowMs)) {
-      this.#firstFetch = undefined
+      this.#newcomerFetch = undefined
     }
   }
 
@@ -314,7 +340,7 @@ export class Epochs {
     if (!announcement.isOverdue && this.#isDueOrSchedule(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
-      this.#withheldKeys += 1
+      this.#failedAnnouncements += 1
     }
 
     if (this.#isDueOrSchedule(fetch.failsAtMs(patienceMs), nowMs)) {
@@ -347,10 +373,10 @@ export class Epochs {
     return new Fetch(options, nowMs)
   }
 
-  /** Returns when the next epoch is due. */
+  /** Returns when the next epoch is due. That is `-NEVER`, or long ago, if we need one at once. */
   #dueAtMs(): number {
     const { current } = this.#store
-    if (current === undefined || this.#wantsNoOutsiders) {
+    if (current === undefined || this.#mustExcludeOutsiders) {
       return -NEVER
     }
 
@@ -360,9 +386,13 @@ export class Epochs {
 
   /** Schedules our turn if an epoch is due. Returns true if we should start that epoch now. */
   #updateTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
+    // We wait for another member's key, unless too many have failed us and we need to send.
     const isUsable = this.#store.usable(nowMs) !== undefined
-    const isStuck = hasWaitingSender && !isUsable && this.#withheldKeys >= WITHHELD_KEYS_MAX
+    const isStuck =
+      hasWaitingSender && !isUsable && this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
     const waitsForKey = this.isExpectingKey && !isStuck
+
+    // We also wait for our own record to come back from the log, if we have appended one.
     const pendingEndsAtMs = (this.#pendingEpoch?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
 
     const isDue =
@@ -374,8 +404,11 @@ export class Epochs {
       return false
     }
 
-    const isUrgent = !isUsable || this.#wantsNoOutsiders
-    if (this.#turn === undefined || (isUrgent && !this.#turn.isUrgent)) {
+    const isUrgent = !isUsable || this.#mustExcludeOutsiders
+    const hasBecomeUrgent = isUrgent && this.#turn?.isUrgent === false
+    if (this.#turn === undefined || hasBecomeUrgent) {
+      // The member with the lowest slot goes at once. The delay of the others grows only
+      // logarithmically, so that many frozen members cannot hold up the room for long.
       const turns = Math.log2(1 + this.#options.members.rankOf(self.slot))
       const delayMs = (turns * patienceMs) / (isUrgent ? URGENT_SPEEDUP : 1)
       const atMs = Math.min(nowMs + delayMs, this.#turn?.atMs ?? NEVER)
@@ -385,12 +418,13 @@ export class Epochs {
     return this.#isDueOrSchedule(this.#turn.atMs, nowMs)
   }
 
+  /** Creates an epoch. Returns its record, unless we are alone or over our rate limit. */
   #startEpoch({ self, seen, nowMs }: EpochContext): EpochRecord | undefined {
     const { tag, members, randomSecret } = this.#options
     const isAlone = members.size === 1
 
     // The others would ignore a record beyond our rate, so we leave the turn to the next member.
-    if (!isAlone && !chargeRecord(members.present(self.hash) as ObservedMember, nowMs)) {
+    if (!isAlone && !takeRecordToken(members.present(self.hash) as ObservedMember, nowMs)) {
       this.#turn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
       return undefined
     }
@@ -413,30 +447,33 @@ export class Epochs {
     return this.#lastWinnerAt !== undefined && isAfter(this.#lastWinnerAt, seen)
   }
 
+  /** True if the chain is the one that the last winning record has announced. */
   #isAnnounced(chain: KeyChain): boolean {
     if (this.#announcement === undefined) {
       return false
     }
 
+    // If we joined after the record, we cannot have its first key, but we have its presence key.
     const { record, isBeforeOurJoin } = this.#announcement
     return isBeforeOurJoin
       ? chain.presence.id === record.presenceId
       : chain.key(record.keyId) !== undefined
   }
 
+  /** Makes an epoch current, and clears the reasons for a new one that it has resolved. */
   #adopt(epoch: Epoch, nowMs: number): void {
     this.#store.setCurrent(epoch, nowMs)
     this.count += 1
-    this.#firstFetch = undefined
+    this.#newcomerFetch = undefined
     this.#disagreedAtMs = NEVER
 
     if (epoch.outsiders.size === 0) {
-      this.#wantsNoOutsiders = false
+      this.#mustExcludeOutsiders = false
     }
 
     if (!isExpiring(epoch, nowMs)) {
       this.#turn = undefined
-      this.#withheldKeys = 0
+      this.#failedAnnouncements = 0
     }
   }
 }
@@ -447,7 +484,7 @@ function isExpiring(epoch: Epoch, nowMs: number): boolean {
 }
 
 /** Returns false if the member has started too many epochs recently. */
-function chargeRecord(member: ObservedMember, nowMs: number): boolean {
+function takeRecordToken(member: ObservedMember, nowMs: number): boolean {
   const allowance = take(member.recordsPaidUntilMs, RECORD_RATE, 1, nowMs)
   if (allowance.ok) {
     member.recordsPaidUntilMs = allowance.paidUntilMs

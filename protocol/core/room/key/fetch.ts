@@ -19,14 +19,15 @@ const REQUESTS_MAX = 6
 const REQUESTS_BEFORE_SOURCE = 3
 
 export interface FetchOptions {
-  /** A key id, or `CURRENT`. */
+  /** A key id, or `CURRENT` for whichever key the room uses now. */
   readonly wanted: string
   /** The member that announced or used the key, and must therefore have it. */
   readonly source?: string
   /** Selects the members that should have the key too. */
   mayHold(member: MemberEntry): boolean
-  /** The position from which we must advance the fetched key ourselves. */
+  /** Where in the log the key was made. We advance it ourselves for the joins after that. */
   readonly madeAt: LogPosition
+  /** Our guess of the epoch's first holders. If it is right, the answer can omit that list. */
   readonly expectedFounders?: readonly string[] | undefined
 }
 
@@ -37,10 +38,12 @@ export class Fetch {
   hasReachedAnyone = false
   readonly #asked = new Set<string>()
   readonly #unanswered = new Set<string>()
+  /** How many of the scheduled requests have come due. Replacements do not count. */
   #rounds = 0
   #lastRoundAtMs: number
   /**
-   * True if all requests have been closed, so we ask another member without waiting for a round.
+   * True if every member that we asked has answered in vain or is gone. We then ask another at
+   * once.
    */
   #needsReplacement = false
 
@@ -64,7 +67,8 @@ export class Fetch {
       return NEVER
     }
 
-    // Counting from the last round keeps a tab that was suspended from catching up all at once.
+    // The gaps between rounds are 0, 1, 1, 2, 4 and 8 patiences. Counting from the last round keeps
+    // a tab that was suspended from catching up all at once.
     const patiences = this.#rounds === 0 ? 0 : 2 ** Math.max(0, this.#rounds - 2)
     return this.#lastRoundAtMs + patiences * patienceMs
   }
@@ -110,6 +114,7 @@ export class Fetch {
     return wasOpen
   }
 
+  /** Prefers our parent in the tree, then the key's source, and otherwise picks at random. */
   #choose(
     ownSlot: number,
     reachable: readonly MemberEntry[],

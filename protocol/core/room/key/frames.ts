@@ -12,16 +12,24 @@ import { EPOCH_RECORD_KIND } from '../epoch-record.ts'
 import { ID_BYTES } from './crypto/schedule.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
 
+/** A key id or a member hash. */
 export const ID = t.base64url(ID_BYTES)
 
-/** The key id of a loss notice, which nobody can open. It is the encoding of 16 zero bytes. */
+/**
+ * The key id of a *loss notice*: a frame that nobody can open, with which a sender tells the
+ * members that they may have missed a message. It is the encoding of 16 zero bytes.
+ */
 export const NO_KEY = 'AAAAAAAAAAAAAAAAAAAAAA'
 
 export const HEADER = t.record({
   kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: EPOCH_RECORD_KIND }),
   keyId: ID,
+  /**
+   * Each message priority is a stream with its own order, in which `counter` numbers the frames.
+   */
   stream: t.u8,
   counter: t.u48,
+  /** The last join or epoch record that the sender had seen in the room's log. */
   seen: t.record({ log: t.u48, index: t.u32 }),
   nonce: t.bytes(SIZES.nonce),
 })
@@ -37,9 +45,10 @@ export interface Frame {
   readonly signature: Uint8Array
 }
 
+/** Splits a frame into its parts. Returns undefined if it is malformed. */
 export function readFrame(bytes: Uint8Array): Frame | undefined {
-  const signatureAt = bytes.length - SIZES.compactSignature
-  if (signatureAt < HEADER_BYTES + SIZES.tag) {
+  const signatureOffset = bytes.length - SIZES.compactSignature
+  if (signatureOffset < HEADER_BYTES + SIZES.tag) {
     return undefined
   }
 
@@ -49,12 +58,12 @@ export function readFrame(bytes: Uint8Array): Frame | undefined {
     return undefined
   }
 
-  const body = bytes.subarray(HEADER_BYTES, signatureAt)
+  const body = bytes.subarray(HEADER_BYTES, signatureOffset)
   if (header.kind === 'epoch' && body.length !== ID_BYTES) {
     return undefined
   }
 
-  return { header, headerBytes, body, signature: bytes.subarray(signatureAt) }
+  return { header, headerBytes, body, signature: bytes.subarray(signatureOffset) }
 }
 
 const LENGTH_BYTES = 2

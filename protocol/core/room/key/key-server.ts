@@ -3,6 +3,9 @@
 // A key goes only to a member that is in the room now and that the key names as a holder, and never
 // from before that member's own step. A request that we cannot answer yet waits, because we are
 // probably fetching the same key, or are about to see the asker join.
+//
+// Keys form *chains* (chain.ts): each join advances the key by one *step*. The answer to a request
+// is a *grant*, which holds the secret from which the asker computes its keys.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { take } from '../../base/token-bucket.ts'
@@ -40,14 +43,14 @@ export class KeyServer {
     this.#waiting.set(endpoint, requests.slice(-WAITING_REQUESTS_PER_ASKER))
   }
 
-  /** Answers what can be answered. `offered` is the chain that newcomers should get, if any. */
-  serve(offered: KeyChain | undefined, nowMs: number): ServerEffect[] {
+  /** Answers what can be answered. Newcomers get `currentChain`, and wait while there is none. */
+  serve(currentChain: KeyChain | undefined, nowMs: number): ServerEffect[] {
     const effects: ServerEffect[] = []
 
     for (const [endpoint, requests] of this.#waiting) {
       for (const waiting of [...requests]) {
         if (waiting.expiresAtMs > nowMs) {
-          const effect = this.#serve(endpoint, waiting.request, offered, nowMs)
+          const effect = this.#serve(endpoint, waiting.request, currentChain, nowMs)
           if (effect === undefined) {
             continue // The request keeps waiting.
           }
@@ -70,9 +73,10 @@ export class KeyServer {
   #serve(
     endpoint: string,
     request: KeyRequest,
-    offered: KeyChain | undefined,
+    currentChain: KeyChain | undefined,
     nowMs: number,
   ): ServerEffect | undefined {
+    // The asker must be in our roster, under the endpoint that its link has authenticated.
     const asker = this.#members.present(request.asker)
     if (asker?.entry.endpoint !== endpoint) {
       return undefined
@@ -83,7 +87,8 @@ export class KeyServer {
       return { kind: 'drop', reason: 'rate-limited' }
     }
 
-    const message = this.#answerTo(request, offered)
+    // The token is spent only on an answer, because a waiting request is tried again and again.
+    const message = this.#answerTo(request, currentChain)
     if (message === undefined) {
       return undefined
     }
@@ -92,15 +97,16 @@ export class KeyServer {
     return { kind: 'answer', to: request.asker, message }
   }
 
-  #answerTo(request: KeyRequest, offered: KeyChain | undefined): KeyAnswer | undefined {
+  /** Looks up the wanted key: the current one, a presence key, or a key of some chain. */
+  #answerTo(request: KeyRequest, currentChain: KeyChain | undefined): KeyAnswer | undefined {
     const { wanted, asker } = request
     if (wanted === CURRENT) {
-      if (offered === undefined) {
+      if (currentChain === undefined) {
         return undefined
       }
 
-      const seed = offered.seedFor(asker, offered.newest.id)
-      return seed && this.#grant(request, offered, seed)
+      const seed = currentChain.seedFor(asker, currentChain.newest.id)
+      return seed && this.#grant(request, currentChain, seed)
     }
 
     const presence = this.#store.presenceKey(wanted)
@@ -121,12 +127,18 @@ export class KeyServer {
   }
 
   #grant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
+    // The list of founders can be long, so it is left out if the asker has guessed it.
+    const knowsFounders = expectedList === chain.listHash
+
+    // A newcomer also needs the older keys under which the members have published their presence.
+    const isNewcomer = wanted === CURRENT
+
     return {
       kind: 'grant',
       wanted,
       ...seed,
-      founders: expectedList === chain.listHash ? [] : seed.founders,
-      olderPresence: wanted === CURRENT ? this.#store.rosterSecrets(chain.presence.id) : [],
+      founders: knowsFounders ? [] : seed.founders,
+      olderPresence: isNewcomer ? this.#store.rosterSecrets(chain.presence.id) : [],
     }
   }
 }

@@ -4,6 +4,10 @@
 // holder that was revoked, or that left more than 30 seconds ago. A holder that we never saw counts
 // as having left when we first entered. Without that last part, the edge could show its own peer to
 // one member, obtain the key from it, and read everybody else unseen.
+//
+// An *epoch* is one chain of keys (chain.ts), and its *holders* are the members that may have them.
+// An *outsider* is a holder that is not in the room. Presence is encrypted under separate *presence
+// keys*, which we keep for as long as an entry of the roster uses them.
 
 import { NEVER } from '../../base/units.ts'
 import type { KeyChain } from './chain.ts'
@@ -22,12 +26,16 @@ export interface Epoch {
   readonly chain: KeyChain
   /** The holders that are not in the room, each with the time at which we must stop sending. */
   readonly outsiders: Map<string, number>
-  /** The earliest of those times. */
+  /** The earliest of those times, or `NEVER` if there are no outsiders. */
   excludedAtMs: number
-  /** A spare epoch can still become current. We only read the frames of a retired one. */
+  /**
+   * A `spare` epoch has been obtained or created, and can still become current. A `retired` one has
+   * been replaced, and is kept only to read late frames.
+   */
   state: 'spare' | 'current' | 'retired'
   /** When it entered its state. */
   sinceMs: number
+  /** When we first saw a frame under one of its keys, or `NEVER`. */
   firstUsedAtMs: number
 }
 
@@ -47,6 +55,7 @@ function addOutsider(epoch: Epoch, member: string, excludedAtMs: number): void {
 
 /** The time from which we may no longer send under an epoch's keys. */
 export function sendDeadlineMs({ chain, excludedAtMs, firstUsedAtMs }: Epoch): number {
+  // A full chain cannot advance for further joins, so its deadline has always passed.
   return chain.isFull ? -NEVER : Math.min(excludedAtMs, firstUsedAtMs + EPOCH_USE_MS)
 }
 
@@ -109,6 +118,7 @@ export class KeyStore {
     return epoch
   }
 
+  /** Returns the chain's holders that are not in the room, each with its deadline. */
   #findOutsiders(chain: KeyChain, nowMs: number): Epoch['outsiders'] {
     const unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
     const outsiders = new Map<string, number>()
@@ -161,6 +171,8 @@ export class KeyStore {
 
     for (const epoch of this.#epochs) {
       epoch.chain.admit(member)
+
+      // The member may have left again already. If it is here, it is no longer an outsider.
       if (excludedAtMs !== undefined) {
         addOutsider(epoch, member, excludedAtMs)
       } else if (epoch.outsiders.delete(member)) {
@@ -169,6 +181,7 @@ export class KeyStore {
     }
   }
 
+  /** Makes the member an outsider of every epoch whose keys it holds. */
   memberLeft(member: string, excludedAtMs: number, nowMs: number): void {
     for (const epoch of this.#epochs) {
       if (epoch.chain.isHeldBy(member)) {
@@ -223,7 +236,11 @@ export class KeyStore {
   /** Erases the epochs and presence keys that are no longer needed. */
   sweep(nowMs: number): void {
     this.#sweepAtMs = NEVER
+    this.#sweepEpochs(nowMs)
+    this.#sweepPresenceKeys(nowMs)
+  }
 
+  #sweepEpochs(nowMs: number): void {
     for (const epoch of this.#epochs) {
       if (epoch.state === 'current') {
         continue
@@ -235,7 +252,10 @@ export class KeyStore {
         this.#scheduleSweep(epoch.sinceMs)
       }
     }
+  }
 
+  /** A presence key is needed while the roster uses it, or while we have its epoch. */
+  #sweepPresenceKeys(nowMs: number): void {
     const needed = this.#rosterKeyIds()
     for (const { chain } of this.#epochs) {
       needed.add(chain.presence.id)

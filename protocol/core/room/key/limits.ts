@@ -1,4 +1,8 @@
 // The deadlines of room keys, and the limits on what other members can make a client hold or do.
+//
+// An *epoch* is a series of keys (a *chain*) that begins with a fresh secret, and is announced by a
+// *record* in the room's log. A key's *holders* are the members that may have it. A *fetch* is one
+// attempt to obtain a key from them.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB, MINUTE_MS } from '../../base/units.ts'

@@ -3,19 +3,29 @@
 //
 // It connects four parts: key-store.ts decides whether we may send under a key, epochs.ts which key
 // is current, waiting-frames.ts which other keys to fetch, and key-server.ts whom to answer.
+//
+// An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
+// the log. Its *holders* are the members that may have its keys. To *seal* a frame is to encrypt
+// and sign it, and to *open* it is the reverse. The host does that with the keys that it gets from
+// here.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
-import type { DropReason } from '../../base/drops.ts'
-import type { Machine, Random } from '../../base/machine-interface.ts'
+import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { KeyChain } from './chain.ts'
-import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
 import { type EpochContext, Epochs } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
 import { NO_KEY } from './frames.ts'
-import { KeyServer, type ServerEffect } from './key-server.ts'
+import type {
+  RoomKeyEffect,
+  RoomKeyInput,
+  RoomKeyOptions,
+  SendingRule,
+  WaitingSender,
+} from './host-interface.ts'
+import { KeyServer } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
 import {
   FETCH_PATIENCES,
@@ -28,94 +38,16 @@ import {
 import { inLogOrder, type MemberEntry, MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
 import { isAfter } from './position.ts'
-import type { Continuity, FrameKind, KeyFailure, LogPosition } from './types.ts'
+import type { FrameKind, KeyFailure, LogPosition } from './types.ts'
 import { type WaitingFrame, WaitingFrames } from './waiting-frames.ts'
+
+export type { RoomKeyEffect, RoomKeyInput } from './host-interface.ts'
 
 /** The number of the room's earlier logs whose frames we accept as sent after our join. */
 const KNOWN_LOGS_MAX = 8
 
-interface SendingRule {
-  readonly withoutFormerMembers: boolean
-}
-
-interface WaitingSender extends SendingRule {
-  readonly token: number
-  readonly frameKind: FrameKind
-}
-
 function satisfies(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
   return !withoutFormerMembers || epoch.outsiders.size === 0
-}
-
-/** Inputs with `atMs` may have happened before the machine's code had loaded. */
-export type RoomKeyInput =
-  /** A member has joined, or its entry has changed. */
-  | { readonly kind: 'member'; readonly member: MemberEntry }
-  | {
-      readonly kind: 'left'
-      readonly member: string
-      readonly isRevoked: boolean
-      readonly atMs: number
-    }
-  | {
-      readonly kind: 'entered'
-      readonly self: MemberEntry
-      readonly continuity: Continuity
-      readonly atMs: number
-    }
-  /** Someone who is no longer in the room has been banned or revoked. */
-  | { readonly kind: 'outsiderRevoked' }
-  | { readonly kind: 'interrupted'; readonly atMs: number }
-  /** An epoch record with a valid signature. Records must arrive in the order of the log. */
-  | {
-      readonly kind: 'record'
-      readonly sender: string
-      readonly record: EpochRecord
-      readonly at: LogPosition
-    }
-  | { readonly kind: 'ownRecord'; readonly at: LogPosition }
-  | ({ readonly kind: 'open' } & WaitingFrame)
-  | ({ readonly kind: 'seal' } & WaitingSender)
-  | { readonly kind: 'cancelSeal'; readonly token: number }
-  | { readonly kind: 'request'; readonly endpoint: string; readonly message: KeyRequest }
-  | { readonly kind: 'answer'; readonly from: string; readonly message: KeyAnswer }
-  /** A member's link has acknowledged our request, or has failed. */
-  | {
-      readonly kind: 'requestSettled'
-      readonly to: string
-      readonly wanted: string
-      readonly isDelivered: boolean
-    }
-  | { readonly kind: 'measured'; readonly operationMs: number }
-  | { readonly kind: 'wake' }
-  | { readonly kind: 'close' }
-
-/** The host must read a key's secret at once, because a later input may erase it. */
-export type RoomKeyEffect =
-  | ServerEffect
-  | { readonly kind: 'ask'; readonly to: string; readonly message: KeyRequest }
-  | { readonly kind: 'appendRecord'; readonly record: EpochRecord }
-  /** Only the first of these for a token counts. */
-  | { readonly kind: 'openWith'; readonly token: number; readonly key: FrameKey | KeyFailure }
-  | {
-      readonly kind: 'sealWith'
-      readonly token: number
-      /** Undefined for an unreliable frame that cannot be sent now. */
-      readonly key: FrameKey | undefined
-      readonly seen: LogPosition
-    }
-  | { readonly kind: 'resealPresence' }
-  /** Time one cryptographic operation, and report the result as `measured`. */
-  | { readonly kind: 'measure' }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-
-export interface RoomKeyOptions {
-  readonly tag: Uint8Array
-  /** Our own member hash. */
-  readonly self: string
-  readonly random: Random
-  /** Returns 32 bytes from a cryptographic source. */
-  randomSecret(): Uint8Array
 }
 
 export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
@@ -133,12 +65,15 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   /** Undefined until we first enter the room. */
   #self: MemberEntry | undefined
   #isConnected = false
+  /** When our socket was lost. `NEVER` while it is connected. */
   #interruptedAtMs = NEVER
   /** Members that were reported while we were entering, whose order is not final until then. */
-  readonly #unadmitted = new Map<string, MemberEntry>()
+  readonly #pendingJoins = new Map<string, MemberEntry>()
+  /** The last join or record that we have seen. */
   #seen: LogPosition = { log: 0, index: 0 }
   /** Where our membership began. A restart of the edge does not end a membership. */
   #membershipStart: LogPosition = this.#seen
+  /** The ids of the logs in which we have been a member. Each restart of the edge begins a log. */
   readonly #knownLogs = new BoundedMap<number, true>(KNOWN_LOGS_MAX)
 
   /** The unit of all waits for other members. It grows on an overloaded device (limits.ts). */
@@ -234,7 +169,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#epochs.ownRecordLogged(input.at, nowMs)
 
       case 'open':
-        return this.#open(input, nowMs)
+        return this.#receiveFrame(input, nowMs)
 
       case 'seal':
         this.#senders.push(input)
@@ -264,6 +199,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   // ---- the room's log ---------------------------------------------------------------------------
+  //
+  // Every member advances its keys for each join, in the order of the log, so that all arrive at
+  // the same keys without exchanging a message. A leave starts the countdown to a new epoch.
 
   #memberChanged(member: MemberEntry, nowMs: number): void {
     const isNew = this.#members.present(member.hash) === undefined
@@ -275,7 +213,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     if (!this.#isConnected) {
       if (isNew) {
-        this.#unadmitted.set(member.hash, member)
+        this.#pendingJoins.set(member.hash, member)
       }
 
       return
@@ -288,7 +226,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
       // The new key may open waiting frames. Presence frames are skipped: a join yields no key for
       // them, and in a large room there can be one for every member.
-      this.#frames.take((frame) => frame.frameKind !== 'presence' && this.#settle(frame, nowMs))
+      this.#frames.removeWhere(
+        (frame) => frame.frameKind !== 'presence' && this.#tryToOpen(frame, nowMs),
+      )
     }
   }
 
@@ -313,6 +253,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
+  /**
+   * Catches up with the joins that were reported while we were entering, and restarts all waits.
+   */
   #entered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
     const { self, continuity, atMs } = input
     const isNewMembership = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
@@ -327,6 +270,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#members.set(self)
     this.#store.entered(atMs)
 
+    // Positions from before a restart of the edge mean nothing in its new log.
     if (this.#seen.log !== self.joinedAt.log) {
       this.#seen = self.joinedAt
     }
@@ -335,11 +279,11 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#markSeen(entry.joinedAt)
     }
 
-    for (const member of inLogOrder([...this.#unadmitted.values()])) {
+    for (const member of inLogOrder([...this.#pendingJoins.values()])) {
       this.#store.admit(member)
     }
 
-    this.#unadmitted.clear()
+    this.#pendingJoins.clear()
 
     // We may have missed a ban or an epoch, so we ask for the current key like a newcomer.
     if (isNewMembership || continuity === 'gap') {
@@ -348,7 +292,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#epochs.entered(this.#epochContext(self, nowMs))
     this.#frames.restart(nowMs)
-    this.#settleFrames(nowMs)
+    this.#retryWaitingFrames(nowMs)
   }
 
   #recordLogged(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
@@ -369,13 +313,15 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   // ---- received frames --------------------------------------------------------------------------
+  //
+  // A frame whose key we have is answered at once. Any other waits while we fetch its key.
 
-  #open(frame: WaitingFrame, nowMs: number): void {
+  #receiveFrame(frame: WaitingFrame, nowMs: number): void {
     if (frame.frameKind === 'presence') {
       this.#store.presenceSealed(frame.sender, frame.keyId, nowMs)
     }
 
-    if (this.#settle(frame, nowMs)) {
+    if (this.#tryToOpen(frame, nowMs)) {
       return
     }
 
@@ -387,12 +333,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
-  #settleFrames(nowMs: number): void {
-    this.#frames.take((frame) => this.#settle(frame, nowMs))
+  #retryWaitingFrames(nowMs: number): void {
+    this.#frames.removeWhere((frame) => this.#tryToOpen(frame, nowMs))
   }
 
   /** Hands out the frame's key, or the reason why there is none. Returns false if it must wait. */
-  #settle(frame: WaitingFrame, nowMs: number): boolean {
+  #tryToOpen(frame: WaitingFrame, nowMs: number): boolean {
     const { token, frameKind, keyId } = frame
     const key = this.#store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
     if (key === undefined) {
@@ -408,17 +354,20 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return true
   }
 
+  /** Returns why a missing key is not worth fetching, or undefined if it is. */
   #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
     // A member's presence stays in the roster, so its key is worth asking for again.
     if (frameKind === 'presence') {
       return undefined
     }
 
+    // The sender had not seen us join, so it sealed the frame under a key that is not for us.
     const isBeforeOurJoin = isAfter(this.#membershipStart, seen) || !this.#knownLogs.has(seen.log)
     if (this.#isConnected && isBeforeOurJoin) {
       return 'not-for-us'
     }
 
+    // This frame only reports that a message was lost, and has no key.
     if (keyId === NO_KEY) {
       return 'key-unavailable'
     }
@@ -429,7 +378,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
   }
 
-  #giveUp(frames: readonly WaitingFrame[]): void {
+  /** Reports the frames as unreadable, and remembers that their senders named unavailable keys. */
+  #failFrames(frames: readonly WaitingFrame[]): void {
     for (const { token, sender, keyId } of frames) {
       const member = this.#members.known(sender)
       if (member !== undefined) {
@@ -441,6 +391,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   // ---- fetching ---------------------------------------------------------------------------------
+  //
+  // A *fetch* is one attempt to obtain a key from other members (fetch.ts). Its waits are multiples
+  // of the *patience*, which we derive from how fast this device does cryptography.
 
   get #fetches(): Fetch[] {
     return [...this.#epochs.fetches, ...this.#frames.fetches]
@@ -483,16 +436,20 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#effects.push({ kind: 'drop', reason: 'not-a-key' })
     }
 
-    this.#settleFrames(nowMs)
+    this.#retryWaitingFrames(nowMs)
 
-    const source = this.#members.known(fetch.options.source ?? '')
+    // The member that used this key has proved credible again.
+    const sourceHash = fetch.options.source
+    const source = sourceHash === undefined ? undefined : this.#members.known(sourceHash)
     if (isAccepted && source !== undefined) {
       source.unavailableKeyId = undefined
     }
 
     // If even the member that used a key cannot supply it, its frames need not wait for others.
     if (from === fetch.options.source) {
-      this.#giveUp(this.#frames.take(({ sender, keyId }) => sender === from && keyId === wanted))
+      this.#failFrames(
+        this.#frames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
+      )
     }
   }
 
@@ -505,8 +462,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return isWanted
   }
 
+  /**
+   * Checks the keys that a member has sent us, and stores them. Returns false if they are invalid.
+   */
   #acceptGrant(from: string, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
     const { wanted, expectedFounders = [], madeAt } = fetch.options
+
+    // The supplier omits the founders if we have guessed them.
     const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
     const plausibleFoundersMax = 2 * this.#members.size + FORMER_MEMBERS_MAX
     if (founders.length > plausibleFoundersMax) {
@@ -519,7 +481,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return false
     }
 
-    if (chain.key(wanted) === undefined && !this.#epochs.isAnswer(chain, fetch)) {
+    // A newcomer wants no key in particular, and may have joined too late for an announced one.
+    const hasWantedKey = chain.key(wanted) !== undefined
+    if (!hasWantedKey && !this.#epochs.isAnswer(chain, fetch)) {
       return false
     }
 
@@ -549,10 +513,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const expectedList = expectedFounders && listHash(expectedFounders)
     const message: KeyRequest = { kind: 'request', wanted, asker: self.hash, expectedList }
     this.#effects.push({ kind: 'ask', to, message })
-    this.#measure()
+    this.#measureDeviceSpeed()
   }
 
-  #measure(): void {
+  #measureDeviceSpeed(): void {
     if (!this.#isMeasuring) {
       this.#isMeasuring = true
       this.#effects.push({ kind: 'measure' })
@@ -585,11 +549,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     // Each member that we know of must be able to read what we send.
-    const usable = this.#unadmitted.size === 0 ? this.#store.usable(nowMs) : undefined
+    const usable = this.#pendingJoins.size === 0 ? this.#store.usable(nowMs) : undefined
     this.#serveSenders(usable, nowMs)
 
-    const offered = this.#epochs.isExpectingKey ? undefined : usable?.chain
-    this.#effects.push(...this.#server.serve(offered, nowMs))
+    // Newcomers wait while a newer key is on its way to us.
+    const chainForNewcomers = this.#epochs.isExpectingKey ? undefined : usable?.chain
+    this.#effects.push(...this.#server.serve(chainForNewcomers, nowMs))
 
     if (this.#epochs.count >= this.#resealAtEpoch) {
       this.#resealAtEpoch = NEVER
@@ -606,10 +571,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const record = this.#epochs.advance(this.#epochContext(self, nowMs))
     if (record !== undefined) {
       this.#effects.push({ kind: 'appendRecord', record })
-      this.#measure()
+      this.#measureDeviceSpeed()
     }
 
-    this.#giveUp(this.#frames.takeExpired(patienceMs, nowMs))
+    this.#failFrames(this.#frames.takeExpired(patienceMs, nowMs))
 
     // A key that is already on its way will probably open the waiting frames too.
     if (!this.#epochs.isExpectingKey) {
@@ -628,6 +593,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return wakeAtMs
   }
 
+  /** Hands the usable key, if there is one, to the frames that wait to be sealed. */
   #serveSenders(usable: Epoch | undefined, nowMs: number): void {
     if (usable !== undefined) {
       this.#isDroppingFrames = false

@@ -1,5 +1,8 @@
 // The members that a client has seen in a room, including itself, and the tree along which they
 // pass keys to each other. Members are identified by their member hashes.
+//
+// A member's *slot* is a small number that the edge assigns. It is the member's place in that tree,
+// and decides its turn when the room needs a new *epoch* (a fresh key).
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { FULL } from '../../base/token-bucket.ts'
@@ -14,6 +17,7 @@ export interface MemberEntry {
   readonly endpoint: string
   readonly slot: number
   readonly joinedAt: LogPosition
+  /** False while the member is reconnecting to the edge. */
   readonly isReachable: boolean
 }
 
@@ -22,7 +26,7 @@ export interface ObservedMember {
   entry: MemberEntry
   /** For a former member, the time from which we may not send under a key that it holds. */
   excludedAtMs?: number | undefined
-  /** The key of the member's entry in the roster. */
+  /** The id of the key under which the member's presence in the roster is encrypted. */
   presenceId?: string
   /** The last key that this member used and nobody gave us. */
   unavailableKeyId?: string | undefined
@@ -77,7 +81,10 @@ export class MemberTable {
     this.#present.set(entry.hash, member)
   }
 
-  /** Returns from when the member must be excluded, or undefined if it is not in the room. */
+  /**
+   * Makes a member a former one. Returns the time from which we may not send under its keys, or
+   * undefined if it was not in the room.
+   */
   remove(hash: string, leftAtMs: number, isRevoked: boolean): number | undefined {
     const member = this.#present.get(hash)
     if (member === undefined) {

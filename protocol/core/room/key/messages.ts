@@ -1,5 +1,8 @@
 // The messages with which members request and hand over keys. They travel only over links, which
 // encrypt them and prove who is at the other end.
+//
+// An *epoch* is a series of keys that begins with a fresh secret, and advances by one step with
+// each join. Members are identified by their member hashes.
 
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -18,6 +21,7 @@ const SECRET = t.mapped(
 )
 
 export const KEY_MESSAGE = t.union({
+  /** Asks for the key with the id `wanted`, or for the `CURRENT` one. */
   request: {
     wanted: ID,
     /** The asker's member hash, which is new each time that it joins. */
@@ -25,6 +29,7 @@ export const KEY_MESSAGE = t.union({
     /** The hash of the list of founders that the asker expects, if it can guess one. */
     expectedList: t.optional(t.base64url(SIZES.hash)),
   },
+  /** Hands over the keys of an epoch, from `step` on. */
   grant: {
     wanted: ID,
     /** The first holders of the epoch. Empty if they are the ones that the asker expected. */
@@ -34,10 +39,12 @@ export const KEY_MESSAGE = t.union({
     /** How many of the added members `secret` has already been advanced for. */
     step: t.u16,
     secret: SECRET,
+    /** The key that encrypts presence during this epoch. */
     presence: SECRET,
     /** The presence keys of earlier epochs that the roster still uses. */
     olderPresence: t.list(SECRET, { max: PRESENCE_KEYS_PER_GRANT }),
   },
+  /** Hands over a single presence key. */
   presenceGrant: { wanted: ID, secret: SECRET },
 })
 

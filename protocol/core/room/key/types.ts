@@ -20,7 +20,9 @@ export type FrameKind = 'reliable' | 'unreliable' | 'presence'
 /** The signed fields by which a receiver detects repeated, reordered and missing frames. */
 export interface FrameLabel {
   readonly kind: FrameKind
+  /** Each message priority is a stream with its own order. */
   readonly stream: number
+  /** The frame's number among the sender's frames of this kind and stream. */
   readonly counter: number
 }
 
@@ -39,6 +41,7 @@ export type OpenResult =
   | (FrameContent & { readonly outcome: 'opened'; readonly seen: LogPosition })
   | (FrameLabel & { readonly outcome: KeyFailure; readonly seen: LogPosition })
   | { readonly outcome: 'dropped'; readonly reason: DropReason }
+  /** The frame announces a new room key, and holds nothing for the application. */
   | { readonly outcome: 'epoch-record' }
 
 /** What a frame adds to its plaintext: a header of 46 bytes, the tag and the signature. */

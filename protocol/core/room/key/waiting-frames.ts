@@ -3,27 +3,35 @@
 //
 // Any member can name a key that does not exist. So each sender causes one fetch at a time and only
 // a few per minute, and after one has failed we ask nobody but that sender.
+//
+// A *fetch* is one attempt to obtain a key from other members (fetch.ts). Waits are measured in
+// *patiences*. A patience is one second, or longer on an overloaded device.
 
 import { take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import { Fetch } from './fetch.ts'
 import { FETCH_PATIENCES, FETCH_RATE, FRAME_FETCH_PATIENCES, FRAME_FETCHES_MAX } from './limits.ts'
-import type { MemberTable } from './members.ts'
+import type { MemberEntry, MemberTable } from './members.ts'
 import { isAfter } from './position.ts'
 import type { FrameKind, LogPosition } from './types.ts'
 
 /** A frame with a valid signature. */
 export interface WaitingFrame {
+  /** The number by which the host identifies the frame. */
   readonly token: number
+  /** The sender's member hash. */
   readonly sender: string
   readonly frameKind: FrameKind
   readonly keyId: string
+  /** The last join or key change that the sender had seen in the log when it sealed the frame. */
   readonly seen: LogPosition
   readonly arrivedAtMs: number
 }
 
+/** A key that we lack, with the frames that wait for it. */
 interface MissingKey {
   frames: WaitingFrame[]
+  /** When the first of these frames arrived, or when we last reconnected. */
   arrivedAtMs: number
   /** Later than `arrivedAtMs` if the first frame was queued behind others of its sender. */
   readonly addedAtMs: number
@@ -32,6 +40,7 @@ interface MissingKey {
 
 export class WaitingFrames {
   readonly #members: MemberTable
+  /** By key id, oldest first. */
   readonly #missing = new Map<string, MissingKey>()
 
   constructor(members: MemberTable) {
@@ -44,6 +53,8 @@ export class WaitingFrames {
 
   add(frame: WaitingFrame, nowMs: number): void {
     const { keyId, arrivedAtMs, sender, frameKind } = frame
+
+    // Unreliable frames are here only to cause a fetch, so one per sender is enough.
     if (frameKind === 'unreliable' && this.#hasUnreliableFrom(sender)) {
       return
     }
@@ -60,7 +71,7 @@ export class WaitingFrames {
   }
 
   /** Removes and returns the frames for which `isSettled` returns true. */
-  take(isSettled: (frame: WaitingFrame) => boolean): WaitingFrame[] {
+  removeWhere(isSettled: (frame: WaitingFrame) => boolean): WaitingFrame[] {
     const settled: WaitingFrame[] = []
 
     for (const [keyId, missing] of this.#missing) {
@@ -109,6 +120,8 @@ export class WaitingFrames {
   startFetches(patienceMs: number, nowMs: number): void {
     const { fetches } = this
     const busySenders = new Set(fetches.map(({ options }) => options.source))
+
+    // Older fetches do not count, so that keys which nobody has cannot hold up the others.
     const recentSinceMs = nowMs - FRAME_FETCH_PATIENCES * patienceMs
     let recentFetches = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
 
@@ -146,31 +159,39 @@ export class WaitingFrames {
     busySenders: ReadonlySet<string | undefined>,
     nowMs: number,
   ): Fetch | undefined {
-    for (const { sender: source, keyId: wanted, frameKind, seen } of frames) {
-      const sender = this.#members.known(source)
-      if (sender === undefined || busySenders.has(source)) {
+    for (const { sender, keyId, frameKind, seen } of frames) {
+      const member = this.#members.known(sender)
+      if (member === undefined || busySenders.has(sender)) {
         continue
       }
 
-      const allowance = take(sender.fetchesPaidUntilMs, FETCH_RATE, 1, nowMs)
+      const allowance = take(member.fetchesPaidUntilMs, FETCH_RATE, 1, nowMs)
       if (!allowance.ok) {
         continue
       }
 
-      sender.fetchesPaidUntilMs = allowance.paidUntilMs
+      member.fetchesPaidUntilMs = allowance.paidUntilMs
 
       // If the sender has named an unavailable key before, we ask nobody else for this one.
-      const isCredible = sender.unavailableKeyId === undefined
-      const mayHold = ({ joinedAt }: { joinedAt: LogPosition }) =>
-        isCredible && (frameKind === 'presence' || !isAfter(joinedAt, seen))
+      const mayAskOthers = member.unavailableKeyId === undefined
 
-      return new Fetch({ wanted, source, mayHold, madeAt: seen }, nowMs)
+      // Newcomers are given the presence keys, but no other key from before their join.
+      const mayHold = ({ joinedAt }: MemberEntry) => {
+        const hasJoinedSince = isAfter(joinedAt, seen)
+        return mayAskOthers && (frameKind === 'presence' || !hasJoinedSince)
+      }
+
+      return new Fetch({ wanted: keyId, source: sender, mayHold, madeAt: seen }, nowMs)
     }
 
     return undefined
   }
 }
 
+/**
+ * Frames wait for as long as one fetch can take, counted from their arrival. A frame that has spent
+ * that time in its sender's queue still gets a short wait, so that its key can be fetched.
+ */
 function expiresAtMs({ arrivedAtMs, addedAtMs }: MissingKey, patienceMs: number): number {
   return Math.max(
     arrivedAtMs + FETCH_PATIENCES * patienceMs,

@@ -16,6 +16,9 @@
 // room it does that rarely, and sends every change over its links. An update carries the whole
 // state and an increasing version number, so repeats and reordering are harmless.
 //
+// In a *small* room every member has a link to every other. In a *large* one, presence and
+// unreliable broadcasts travel through the edge. To *announce* a member is to emit its `join`.
+//
 // Invariants
 // 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
 // 2. A member is announced when its presence is known. Every member can read our messages, so one
@@ -26,11 +29,20 @@
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import { MIB, NEVER } from '../../base/units.ts'
-import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
+import { NEVER } from '../../base/units.ts'
+import { DEPARTED_GRACE_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import type { Rejection } from '../../wire/frame-registry.ts'
+import { HeldMessages } from './held-messages.ts'
+import type {
+  MemberArrival,
+  MemberState,
+  MembershipEffect,
+  MembershipInput,
+  ReceivedPresence,
+} from './host-interface.ts'
 import { BroadcastPacer, LinkPacer, sharedIntervalMs } from './pacing.ts'
+
+export type { MembershipEffect, MembershipInput } from './host-interface.ts'
 
 /**
  * `join()` waits for the presence of the members that are already there. It stops waiting when none
@@ -52,105 +64,8 @@ const HIDDEN_MAX_MS = 5_000
  * cannot reach us, and each one wakes the edge.
  */
 const SMALL_ROOM_PUBLISH_MS = 30_000
-/**
- * How long messages from an unknown sender are held while we are disconnected from the room, since
- * the sender may well be a member. This is shorter than the sender's default timeout, so that the
- * sender's calls fail with the real cause instead of timing out. A longer wait would also hold up
- * the link's later acknowledgements.
- */
-export const CUT_OFF_STRANGER_WAITS_MS = 20_000
-/** Maximum total size of held messages. Further messages are refused. */
-const HELD_BYTES_MAX = 32 * MIB
-/** The overhead that is counted for each held message, to cover its bookkeeping. */
-const HELD_OVERHEAD_BYTES = 512
 /** Maximum number of departed members whose last presence we remember. */
 const FORMER_MEMBERS_MAX = 1_000
-
-export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-
-interface MemberArrival {
-  readonly kind: 'arrived'
-  readonly member: string
-  readonly peer: string
-  readonly userId?: string | undefined
-  readonly isReachable: boolean
-  /** False if the member is a guest, or lacks the right to have presence. */
-  readonly hasPresence: boolean
-}
-
-interface ReceivedPresence {
-  readonly kind: 'presence'
-  readonly member: string
-  readonly version: number
-  readonly presence: object
-  readonly source: 'link' | 'edge'
-}
-
-/** Members are identified by their connection ids. */
-export type MembershipInput<Message> =
-  | MemberArrival
-  /** A member is about to arrive, so the events of its last visit cannot wait any longer. */
-  | { readonly kind: 'replacing'; readonly member: string }
-  | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }
-  | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
-  /** The member's user, rights or path have changed. */
-  | { readonly kind: 'detailsChanged'; readonly member: string }
-  /** The member has sent us something, such as a step of a handshake. */
-  | { readonly kind: 'heard'; readonly member: string }
-  /** We have entered or re-entered the room, and have its roster. */
-  | { readonly kind: 'entered' }
-  /** Our socket is lost, so we are not notified of new members. */
-  | { readonly kind: 'interrupted' }
-  | ReceivedPresence
-  /** The outcome of a `sendPresence` effect that asked for a reliable message. */
-  | { readonly kind: 'presenceSettled'; readonly member: string; readonly isDelivered: boolean }
-  /** `otherSenders` counts the members that have recently sent presence or unreliable frames. */
-  | { readonly kind: 'ownPresenceChanged'; readonly otherSenders: number }
-  /** Our entry in the roster must be sealed with a newer key. */
-  | { readonly kind: 'republish' }
-  | { readonly kind: 'unreliable'; readonly data: Uint8Array; readonly otherSenders: number }
-  /** We are about to send a message over the member's link. */
-  | { readonly kind: 'addressing'; readonly member: string }
-  /** A message from a sender that is unknown or still arriving. */
-  | {
-      readonly kind: 'hold'
-      readonly member: string
-      readonly message: Message
-      readonly bytes: number
-    }
-  /**
-   * The host sends this after a batch of inputs, so that presence goes out only once for the whole
-   * batch.
-   */
-  | { readonly kind: 'endOfTurn' }
-  | { readonly kind: 'wake' }
-  | { readonly kind: 'close' }
-
-export type MembershipEffect<Message> =
-  | {
-      readonly kind: 'join' | 'update'
-      readonly member: string
-      readonly state: 'connected' | 'reconnecting'
-      readonly presence: object
-    }
-  /**
-   * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the
-   * member left deliberately.
-   */
-  | { readonly kind: 'silenced'; readonly member: string }
-  | { readonly kind: 'leave'; readonly member: string }
-  /** The last effect for the member. */
-  | { readonly kind: 'forgotten'; readonly member: string }
-  /** `join()` may resolve. */
-  | { readonly kind: 'ready' }
-  | { readonly kind: 'sendPresence'; readonly member: string; readonly as: 'datagram' | 'message' }
-  | { readonly kind: 'publishPresence' }
-  /** An unreliable broadcast goes over the links, goes to the edge as one frame, or is dropped. */
-  | { readonly kind: 'sendDatagrams' | 'sendUnreliableFrame'; readonly data: Uint8Array }
-  | { readonly kind: 'dropUnreliable' }
-  /** The host should process this held message as if it had just arrived. */
-  | { readonly kind: 'release'; readonly message: Message }
-  | { readonly kind: 'refuse'; readonly message: Message; readonly reason: Rejection }
 
 interface TrackedMember {
   readonly id: string
@@ -171,35 +86,34 @@ interface TrackedMember {
   ourPresence: 'unsent' | 'sending' | 'sent'
 }
 
-interface HeldMessages<Message> {
-  readonly messages: Message[]
-  bytes: number
-  /** When we began to wait for the sender to appear in the roster. Infinity if it has appeared. */
-  readonly sinceMs: number
-}
-
 export class MembershipMachine<Message>
   implements Machine<MembershipInput<Message>, MembershipEffect<Message>>
 {
   readonly #members = new Map<string, TrackedMember>()
   /** The number of members that have not departed. */
   #count = 0
-  /** Keeps the edge from showing an old presence by making a member leave and join again. */
+  /**
+   * The last presence version of each former member, by peer id and connection id. This keeps the
+   * edge from showing an old presence by making a member leave and join again.
+   */
   readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
+  /** For how long each user has been in the room without being announced (`HIDDEN_MAX_MS`). */
   readonly #hiddenMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
   readonly #deadlines = new Map<TrackedMember, number>()
   /** The members whose presence `join()` is waiting for. */
   readonly #awaited = new Set<TrackedMember>()
   #isReady = false
+  /** When `join()` stops waiting for them. */
   #readyAtMs = NEVER
   /** Members that will be sent our presence over their link as soon as that is possible. */
   readonly #presenceDue = new Set<TrackedMember>()
+  /** The members that have arrived since we last sent presence. */
   readonly #newMembers = new Set<TrackedMember>()
-  readonly #held = new Map<string, HeldMessages<Message>>()
-  #heldBytes = 0
+  readonly #held = new HeldMessages<Message>()
   readonly #linkPacer = new LinkPacer()
   readonly #broadcastPacer = new BroadcastPacer()
+  /** How many other members have recently sent presence or unreliable frames. */
   #otherSenders = 0
   /**
    * Whether the edge's roster has our newest presence. If not, it is merely `behind` while the
@@ -245,29 +159,26 @@ export class MembershipMachine<Message>
       next = Math.min(next, atMs)
     }
 
-    for (const held of this.#held.values()) {
-      next = Math.min(next, this.#holdEndsAtMs(held))
-    }
-
+    next = Math.min(next, this.#held.nextExpiryMs(this.#enteredAtMs))
     return next === NEVER ? undefined : next
   }
 
   receive(input: MembershipInput<Message>, nowMs: number): readonly MembershipEffect<Message>[] {
     this.#effects = []
     this.#nowMs = nowMs
-    this.#receive(input)
-    this.#checkReady()
+    this.#dispatch(input)
+    this.#emitReadyIfDue()
 
     return this.#effects
   }
 
-  #receive(input: MembershipInput<Message>): void {
+  #dispatch(input: MembershipInput<Message>): void {
     switch (input.kind) {
       case 'arrived':
         return this.#arrived(input)
 
       case 'hold':
-        return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES)
+        return this.#hold(input.member, input.message, input.bytes)
 
       case 'entered':
         return this.#entered()
@@ -288,14 +199,14 @@ export class MembershipMachine<Message>
         return this.#sendUnreliable(input.data, input.otherSenders)
 
       case 'wake':
-        this.#expire()
+        this.#handleTimeouts()
         return this.#sendPresence()
 
       case 'endOfTurn':
         return this.#sendPresence()
 
       case 'close':
-        for (const id of this.#held.keys()) {
+        for (const id of this.#held.senders()) {
           this.#refuseHeld(id)
         }
         return
@@ -335,13 +246,16 @@ export class MembershipMachine<Message>
       case 'addressing':
         // The member holds our message until it has our presence, and it may lack the room key.
         if (member.ourPresence === 'unsent') {
-          this.#sendReliably(member)
+          this.#sendPresenceReliably(member)
         }
         return
     }
   }
 
   // ---- joining ----------------------------------------------------------------------------------
+  //
+  // `join()` resolves once we have the presence of the members that were there before us, or have
+  // waited long enough for it.
 
   #entered(): void {
     if (!this.#hasEntered) {
@@ -364,7 +278,7 @@ export class MembershipMachine<Message>
     }
   }
 
-  #checkReady(): void {
+  #emitReadyIfDue(): void {
     const isOver = this.#awaited.size === 0 || this.#readyAtMs <= this.#nowMs
     if (this.#hasEntered && !this.#isReady && isOver) {
       this.#isReady = true
@@ -376,7 +290,11 @@ export class MembershipMachine<Message>
 
   // ---- membership -------------------------------------------------------------------------------
 
-  #arrived({ member: id, peer, userId = peer, isReachable, hasPresence }: MemberArrival): void {
+  #arrived(arrival: MemberArrival): void {
+    const { peer, userId = peer, isReachable, hasPresence } = arrival
+    const id = arrival.member
+
+    // A member that has departed is replaced, even if it has not been forgotten yet.
     const earlier = this.#members.get(id)
     if (earlier !== undefined && earlier.departure === undefined) {
       return
@@ -403,6 +321,7 @@ export class MembershipMachine<Message>
     this.#count++
     this.#newMembers.add(member)
 
+    // We do not wait for presence that cannot come, or for a user who has been hiding.
     const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
     if (!hasPresence || hiddenMs >= HIDDEN_MAX_MS) {
       return this.#announce(member)
@@ -462,6 +381,7 @@ export class MembershipMachine<Message>
     this.#recordHiddenTime(member)
 
     if (member.state === 'arriving') {
+      // It could read our messages, so the application still gets its `join` and `leave`, shortly.
       const deadlineMs = this.#deadlines.get(member) ?? NEVER
       this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + VISITOR_WAIT_MS))
     } else if (hasLeft) {
@@ -472,6 +392,7 @@ export class MembershipMachine<Message>
     }
   }
 
+  /** Counts a visit against its user if the member was unannounced for more than half of it. */
   #recordHiddenTime({ userId, arrivedAtMs, announcedAtMs }: TrackedMember): void {
     const visitMs = this.#nowMs - arrivedAtMs
     const wasMostlyHidden = announcedAtMs > arrivedAtMs + visitMs / 2
@@ -507,7 +428,11 @@ export class MembershipMachine<Message>
     this.#effects.push({ kind: 'forgotten', member: id })
   }
 
-  #expire(): void {
+  /**
+   * Announces the members whose presence is overdue, forgets those that left, and refuses
+   * strangers.
+   */
+  #handleTimeouts(): void {
     for (const [member, atMs] of [...this.#deadlines]) {
       if (atMs > this.#nowMs) {
         continue
@@ -521,14 +446,14 @@ export class MembershipMachine<Message>
       }
     }
 
-    for (const [id, held] of this.#held) {
-      if (this.#holdEndsAtMs(held) <= this.#nowMs) {
-        this.#refuseHeld(id)
-      }
+    for (const id of this.#held.expiredSenders(this.#enteredAtMs, this.#nowMs)) {
+      this.#refuseHeld(id)
     }
   }
 
   // ---- held messages ----------------------------------------------------------------------------
+  //
+  // The application must see a member's `join` before any of its messages (held-messages.ts).
 
   #hold(id: string, message: Message, bytes: number): void {
     const state = this.stateOf(id)
@@ -537,56 +462,34 @@ export class MembershipMachine<Message>
       return
     }
 
-    if (this.#heldBytes + bytes > HELD_BYTES_MAX) {
+    if (!this.#held.hasRoomFor(bytes)) {
       this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
       return
     }
 
-    const sinceMs = state === undefined ? this.#nowMs : NEVER
-    const held = this.#held.get(id) ?? { messages: [], bytes: 0, sinceMs }
-    this.#held.set(id, held)
-    held.messages.push(message)
-    held.bytes += bytes
-    this.#heldBytes += bytes
-  }
-
-  /**
-   * Returns when the held messages will be refused, unless their sender appears in the roster
-   * first.
-   */
-  #holdEndsAtMs({ sinceMs }: HeldMessages<Message>): number {
-    const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
-    return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
+    // An arriving member is always announced in the end, so its messages never expire.
+    const unknownSinceMs = state === undefined ? this.#nowMs : NEVER
+    this.#held.add(id, message, bytes, unknownSinceMs)
   }
 
   #releaseHeld(sender: string): void {
-    for (const message of this.#takeHeld(sender)) {
+    for (const message of this.#held.remove(sender)) {
       this.#effects.push({ kind: 'release', message })
     }
   }
 
   #refuseHeld(sender: string): void {
-    for (const message of this.#takeHeld(sender)) {
+    for (const message of this.#held.remove(sender)) {
       this.#effects.push({ kind: 'refuse', message, reason: 'not-in-room' })
     }
-  }
-
-  #takeHeld(sender: string): readonly Message[] {
-    const held = this.#held.get(sender)
-    if (held === undefined) {
-      return []
-    }
-
-    this.#held.delete(sender)
-    this.#heldBytes -= held.bytes
-    return held.messages
   }
 
   // ---- the members' presence --------------------------------------------------------------------
 
   #receivePresence(member: TrackedMember, { version, presence, source }: ReceivedPresence): void {
     // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
-    if (source === 'link' || this.isLarge || !member.isReachable) {
+    const isFreshestAvailable = source === 'link' || this.isLarge || !member.isReachable
+    if (isFreshestAvailable) {
       this.#extendJoinWait(member)
       this.#awaited.delete(member)
     }
@@ -612,9 +515,14 @@ export class MembershipMachine<Message>
   }
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
+  //
+  // A change of our presence only marks it as due. It is sent at the end of the turn or on a timer,
+  // as often as pacing.ts allows.
 
+  /** When we next write our presence into the edge's roster. */
   get #publishAtMs(): number {
-    if (this.#rosterState === 'current' || this.#enteredAtMs === NEVER) {
+    const isDisconnected = this.#enteredAtMs === NEVER
+    if (this.#rosterState === 'current' || isDisconnected) {
       return NEVER
     }
 
@@ -639,6 +547,7 @@ export class MembershipMachine<Message>
     }
   }
 
+  /** Sends our presence wherever it is due: to the roster, to new members, and after a change. */
   #sendPresence(): void {
     if (!this.#hasEntered) {
       return
@@ -660,17 +569,17 @@ export class MembershipMachine<Message>
 
     const change = this.#linkPacer.take(this.#nowMs)
     if (change !== undefined && !this.isLarge) {
-      this.#sendChange(change)
+      this.#sendPresenceChange(change)
     }
 
     for (const member of this.#presenceDue) {
       if (member.isReachable && member.ourPresence !== 'sending') {
-        this.#sendReliably(member)
+        this.#sendPresenceReliably(member)
       }
     }
   }
 
-  #sendChange(transport: 'message' | 'datagram'): void {
+  #sendPresenceChange(transport: 'message' | 'datagram'): void {
     for (const member of this.#members.values()) {
       if (member.departure !== undefined) {
         continue
@@ -688,7 +597,7 @@ export class MembershipMachine<Message>
     }
   }
 
-  #sendReliably(member: TrackedMember): void {
+  #sendPresenceReliably(member: TrackedMember): void {
     this.#presenceDue.delete(member)
     member.ourPresence = 'sending'
     this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'message' })
@@ -696,6 +605,8 @@ export class MembershipMachine<Message>
 
   #presenceSettled(member: TrackedMember, isDelivered: boolean): void {
     member.ourPresence = isDelivered ? 'sent' : 'unsent'
+
+    // A member that our link cannot reach depends on the roster for our presence.
     if (!isDelivered && this.#rosterState === 'behind') {
       this.#rosterState = 'needed'
     }

@@ -43,6 +43,7 @@ export function sharedIntervalMs(members: number, otherSenders: number): number 
 export class LinkPacer {
   /** `unconfirmed` means that the newest state has been sent only as a datagram. */
   #state: 'settled' | 'changed' | 'unconfirmed' = 'settled'
+  /** When we last sent our presence in any way, and when we last sent it reliably. */
   #sentAtMs = Number.NEGATIVE_INFINITY
   #reliableAtMs = Number.NEGATIVE_INFINITY
 
@@ -67,7 +68,8 @@ export class LinkPacer {
 
     this.#sentAtMs = nowMs
 
-    if (nowMs < this.#reliableAtMs + RELIABLE_INTERVAL_MS) {
+    const isTooSoonForReliable = nowMs < this.#reliableAtMs + RELIABLE_INTERVAL_MS
+    if (isTooSoonForReliable) {
       this.#state = 'unconfirmed'
       return 'datagram'
     }
@@ -81,14 +83,15 @@ export class LinkPacer {
 /** Admits the unreliable broadcasts of a large room at our share of its budget. */
 export class BroadcastPacer {
   /** When the broadcasts so far would have been sent if they had been evenly spaced. */
-  #paidThroughMs = Number.NEGATIVE_INFINITY
+  #scheduledUntilMs = Number.NEGATIVE_INFINITY
 
+  /** Returns true, and counts the broadcast, unless we are a whole burst ahead of our rate. */
   admits(intervalMs: number, nowMs: number): boolean {
-    if (this.#paidThroughMs >= nowMs + BURST * intervalMs) {
+    if (this.#scheduledUntilMs >= nowMs + BURST * intervalMs) {
       return false
     }
 
-    this.#paidThroughMs = Math.max(this.#paidThroughMs, nowMs) + intervalMs
+    this.#scheduledUntilMs = Math.max(this.#scheduledUntilMs, nowMs) + intervalMs
     return true
   }
 }

@@ -53,6 +53,7 @@ export type PasswordInput =
   | { readonly kind: 'departed'; readonly member: string }
   /** The edge has accepted our socket, and has told us about all members. */
   | { readonly kind: 'connected'; readonly joinPosition: number }
+  /** Our socket is lost. */
   | { readonly kind: 'interrupted' }
   | { readonly kind: 'signal'; readonly from: string; readonly signal: PasswordSignal }
   /** A link to the member is being set up or used, although we lack its link proof. */
@@ -60,7 +61,9 @@ export type PasswordInput =
   | { readonly kind: 'wake' }
 
 export type PasswordEffect =
+  /** We may enter. `again` is true if we were inside before our socket was lost. */
   | { readonly kind: 'enter'; readonly again: boolean }
+  /** Our password is not the room's. */
   | { readonly kind: 'refuse' }
   | { readonly kind: 'signal'; readonly to: string; readonly signal: PasswordSignal }
 
@@ -69,14 +72,18 @@ type State =
   | {
       readonly kind: 'deciding'
       readonly joinPosition: number
+      /** When we are refused, unless a member has confirmed by then. */
       readonly endsAtMs: number
+      /** When the next round of questions is due. */
       askAtMs: number
     }
 
 export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
   readonly #members = new Map<string, PasswordMember>()
+  /** For each member, when we last sent it each signal. */
   readonly #sentAtMs = new Map<string, Partial<Record<PasswordSignal, number>>>()
-  readonly #hasLinkProof = new Set<string>()
+  /** The members that have sent us a valid link proof. */
+  readonly #provenMembers = new Set<string>()
   #state: State = { kind: 'offline' }
   #questionsAsked = 0
 
@@ -87,7 +94,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
 
   /** True if a link to the member may carry frames. */
   permitsLink(member: string): boolean {
-    return this.#hasLinkProof.has(member)
+    return this.#provenMembers.has(member)
   }
 
   receive(input: PasswordInput, nowMs: number): readonly PasswordEffect[] {
@@ -99,7 +106,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       case 'departed':
         this.#members.delete(input.member)
         this.#sentAtMs.delete(input.member)
-        this.#hasLinkProof.delete(input.member)
+        this.#provenMembers.delete(input.member)
         return this.#decide(nowMs)
 
       case 'connected':
@@ -146,14 +153,15 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       case 'confirmation':
         return this.#state.kind === 'deciding' ? this.#enter() : []
       case 'linkRequest':
-        this.#hasLinkProof.add(from)
+        this.#provenMembers.add(from)
         return this.#send(from, 'linkAnswer', nowMs)
       case 'linkAnswer':
-        this.#hasLinkProof.add(from)
+        this.#provenMembers.add(from)
         return []
     }
   }
 
+  /** Sends a signal, unless the member has another password or has just been sent the same one. */
   #send(to: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
     const sentAtMs = this.#sentAtMs.get(to)
     const lastSentAtMs = sentAtMs?.[signal]
@@ -166,6 +174,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     return [{ kind: 'signal', to, signal }]
   }
 
+  /** Enters, gives up, or asks the next round of questions, by the rules in the header. */
   #decide(nowMs: number): PasswordEffect[] {
     const state = this.#state
     if (state.kind !== 'deciding') {
@@ -180,8 +189,9 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       return this.#enter()
     }
 
-    const witnesses = earlier.filter(({ hasOurPassword }) => hasOurPassword)
-    if (witnesses.length === 0 || nowMs >= state.endsAtMs) {
+    // The oldest member has another password, so an earlier member with ours must confirm.
+    const peersWithPassword = earlier.filter(({ hasOurPassword }) => hasOurPassword)
+    if (peersWithPassword.length === 0 || nowMs >= state.endsAtMs) {
       this.#state = { kind: 'refused' }
       return [{ kind: 'refuse' }]
     }
@@ -191,13 +201,13 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     }
 
     state.askAtMs = nowMs + QUESTION_INTERVAL_MS
-    return this.#askNext(witnesses)
+    return this.#askNext(peersWithPassword)
   }
 
-  /** Asks a few of the witnesses, continuing where the previous round stopped. */
-  #askNext(witnesses: readonly PasswordMember[]): PasswordEffect[] {
-    const start = this.#questionsAsked % witnesses.length
-    const rotated = [...witnesses.slice(start), ...witnesses.slice(0, start)]
+  /** Asks a few members whether they are inside, continuing where the previous round stopped. */
+  #askNext(peersWithPassword: readonly PasswordMember[]): PasswordEffect[] {
+    const start = this.#questionsAsked % peersWithPassword.length
+    const rotated = [...peersWithPassword.slice(start), ...peersWithPassword.slice(0, start)]
     const asked = rotated.slice(0, QUESTIONS_PER_ROUND)
     this.#questionsAsked += asked.length
 

@@ -5,6 +5,9 @@
 // - *Awaited* members were in the room before it restarted, according to a *witness*: a member that
 //   has already returned. They exist only in memory, so one that returns after the room has been
 //   idle for ten seconds may see a gap in the log.
+//
+// An *audience* is the set of members with the same password. A witness vouches only for endpoints
+// of its own audience.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -58,7 +61,8 @@ export class Absentees {
 
   /** Applies an entry of the log: a leave adds a former member, and a revocation removes one. */
   applyEntry({ absentee, access, frame, atMs }: StoredEntry): void {
-    if (absentee.length === 0) {
+    const namesAbsentee = absentee.length > 0
+    if (!namesAbsentee) {
       return
     }
 
@@ -67,7 +71,8 @@ export class Absentees {
     const remaining = this.ofPeer(peer).filter((other) => !equalBytes(other.session, session))
 
     if (frame[0] === FRAME.left) {
-      // A member that joins just before the first period ends may use the key for a second one.
+      // Members may send under a key for `FORMER_HOLDER_MS` after its holder has left. One that
+      // joins just before that period ends may do so for a second period.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
       remaining.push({ peer, session, access, untilMs, replayFrom: NEVER })
     }
@@ -83,14 +88,16 @@ export class Absentees {
   expect(endpoint: Endpoint, witness: Member, nowMs: number): boolean {
     const known = this.find(endpoint, witness.audience)
     if (known !== undefined) {
-      if (known.replayFrom !== NEVER) {
+      // Of several witnesses, the one that joined first allows the longest replay.
+      const isAwaited = known.replayFrom !== NEVER
+      if (isAwaited) {
         known.replayFrom = Math.min(known.replayFrom, witness.joinPosition)
       }
 
       return false
     }
 
-    if (!this.#spendAllowance(witness, endpoint.peer)) {
+    if (!this.#countAgainstWitness(witness, endpoint.peer)) {
       return false
     }
 
@@ -108,10 +115,11 @@ export class Absentees {
   }
 
   /**
-   * Each witness has its own allowance, so that invented endpoints do not displace real ones. A ban
-   * does not refill it, which limits the key changes that a witness forces by naming a banned peer.
+   * Returns false if the witness has named too many endpoints. Each witness has its own allowance,
+   * so that invented endpoints do not displace real ones. A ban does not refill it, which limits
+   * the key changes that a witness forces by naming a banned peer.
    */
-  #spendAllowance(witness: Member, peer: Uint8Array): boolean {
+  #countAgainstWitness(witness: Member, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)
     const pairKey = witnessKey + toBase64url(peer)
     const total = this.#namedCounts.get(witnessKey) ?? 0

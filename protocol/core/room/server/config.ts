@@ -8,7 +8,9 @@ import * as limits from './limits.ts'
 export interface RoomConfig {
   readonly peersMax: number
   readonly presenceTimeoutMs: number
+  /** Each socket's rate limit for messages, whose costs are counted in tokens (limits.ts). */
   readonly tokens: Rate
+  /** Each socket's bandwidth limit. */
   readonly bytes: Rate
 }
 

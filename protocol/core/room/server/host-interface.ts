@@ -1,6 +1,10 @@
 // The interface between the room's machine (machine.ts) and its host, which is the Durable Object
 // or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its
 // effects.
+//
+// A *closed edge* admits only the users that the application has authorized. Each of them has a
+// *lease*, which lists its rights and must be renewed. A *pass* is the ticket with which any peer
+// opens a socket.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
@@ -10,9 +14,11 @@ import type { Endpoint, Member } from './member.ts'
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface Members {
   readonly count: number
+  /** Looks up a member by its address in the room, which is not an IP address. */
   at(address: number): Member | undefined
   /** The peer's connections: one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly Member[]
+  /** A slot is the part of an address that is reused after its member has left. */
   slotTaken(slot: number): boolean
   all(): Iterable<Member>
   /** When the member last pinged. Joining counts as a ping. */
@@ -100,6 +106,7 @@ export type RoomEffect =
       readonly member: Member
       readonly reason: RemovalReason
     } & RemovalNotice)
+  /** The member has reported that it has read this many more bytes. */
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Find out whether this peer is banned, and report a `ban` if so. */
   | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
@@ -107,7 +114,9 @@ export type RoomEffect =
   | { readonly kind: 'renewPass'; readonly member: Member }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
+  /** Write the member's record to its socket attachment. */
   | { readonly kind: 'save'; readonly member: Member }
+  /** Count dropped input in the metrics. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 
 /**

@@ -1,4 +1,9 @@
 // Limits of a signaling room: its size, its members' send rates, and its timeouts.
+//
+// The *log* is the room's short history of joins, leaves and reliable frames, which is replayed to
+// members that reconnect. An *attachment* is the data that Cloudflare keeps with a socket while the
+// room hibernates. A *sweep* is a frame with which a member prompts the room to look for silent
+// members, because the room has no timers.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'

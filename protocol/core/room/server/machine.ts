@@ -1,5 +1,8 @@
 // Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
 //
+// An *audience* is the set of members with the same password. To *append* a frame is to add it to
+// the room's log, from which members that reconnect can replay it.
+//
 // Invariants
 // 1. A member is one connection of a peer, identified by its peer id and session. A new socket with
 //    the same session continues the membership, also after the old one was lost.
@@ -77,12 +80,14 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly wakeAtMs = undefined
   readonly #members: Members
   readonly #config: RoomConfig
+  /** How many bytes the edge writes in front of each member's metadata. 0 outside groups. */
   readonly #originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly #removed = new WeakSet<Member>()
+  /** Rate limits that all connections of a peer share. */
   readonly #appendedBytes: PeerBuckets
   readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
-  readonly #readerRecords = new PeerBuckets(READER_RECORD_RATE)
+  readonly #readOnlyAppends = new PeerBuckets(READER_RECORD_RATE)
   /** Loaded by the first input that needs it after the object wakes. */
   #state: RoomState | undefined
   #nowMs = 0
@@ -107,7 +112,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   receive(input: RoomInput, nowMs: number): readonly RoomEffect[] {
     this.#effects = []
     this.#nowMs = nowMs
-    this.#receive(input)
+    this.#dispatch(input)
 
     for (const member of this.#state?.commit() ?? []) {
       this.#emit({ kind: 'save', member })
@@ -116,7 +121,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#effects
   }
 
-  #receive(input: RoomInput): void {
+  #dispatch(input: RoomInput): void {
     switch (input.kind) {
       case 'join':
         return this.#join(input.join, input.access ?? NO_BYTES, input.source)
@@ -125,7 +130,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#receiveMessage(input.from, input.bytes)
 
       case 'text':
-        if (this.#charge(input.from, TOKEN_COST.message, input.length, NO_FRAME_TYPE)) {
+        if (this.#chargeSender(input.from, TOKEN_COST.message, input.length, NO_FRAME_TYPE)) {
           this.#refuseFrame(input.from, 'malformed', NO_FRAME_TYPE)
         }
         return
@@ -147,6 +152,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
       case 'close': {
         const { member, code, retryAfterMs } = input
+
+        // The deployment has changed, which affects every socket and not only this one.
         if (code === 'edge-changed') {
           return this.#restart(member)
         }
@@ -176,6 +183,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#membership().join(join, access, source)
   }
 
+  /** Applies a ban to the endpoints that have no socket. The host closes the others itself. */
   #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
     const state = this.#loadState()
     const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({
@@ -190,6 +198,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
+  /** Removes an endpoint whose reconnect the Worker has refused, so that the key is replaced. */
   #revokeRefused({ peer, session }: Endpoint): void {
     // The room may not have noticed yet that the endpoint's socket is lost.
     const connections = this.#members.ofPeer(peer)
@@ -262,6 +271,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#state = undefined
   }
 
+  /**
+   * Restores the state from the sockets' attachments. Begins a new log if that is impossible, or if
+   * the old log has run out of positions.
+   */
   #loadState(): RoomState {
     if (this.#state === undefined) {
       const connected = [...this.#members.all()].filter((member) => !this.#removed.has(member))
@@ -292,10 +305,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- messages from members --------------------------------------------------------------------
 
+  /** Charges a WebSocket message to its sender, and handles the frames in it. */
   #receiveMessage(from: Member, bytes: Uint8Array): void {
     const type = bytes[0] ?? 0
     if (bytes.length > MESSAGE_BYTES_MAX) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
+      if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
         this.#refuseFrame(from, 'too-large', type)
       }
 
@@ -304,7 +318,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     // Fast path: most messages are a single relayed frame.
     if (type === FRAME.relay || type === FRAME.signal) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
+      if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
         this.#relay(from, bytes)
       }
 
@@ -313,7 +327,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     const frames = tryFramesOf(bytes)
     if (frames === undefined) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
+      if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
         this.#refuseFrame(from, 'malformed', type)
       }
 
@@ -321,7 +335,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
 
     const appendCost = frames.reduce((sum, frame) => sum + extraByteCost(frame), 0)
-    if (!this.#charge(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
+    if (!this.#chargeSender(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
       return
     }
 
@@ -401,6 +415,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'send', to, frame: bytes })
   }
 
+  /** Adds a frame to the log, forwards it to the other members, and confirms it to its sender. */
   #append(from: Member, { token, payload }: FrameOf<'append'>): void {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
@@ -410,6 +425,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#refuseFrame(from, 'not-allowed', FRAME.append)
     }
 
+    // Loading the state can restart the room, which removes the sender too.
     const state = this.#loadState()
     if (this.#removed.has(from)) {
       return
@@ -424,10 +440,16 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#sendToAudience(from, frame, { lossy: false })
 
     // Members with another password get only the position, so that they see no gap.
-    const isStranger = (member: Member) => member.audience !== audience
-    if ([...this.#members.all()].some(isStranger)) {
+    const hasOtherPassword = (member: Member) => member.audience !== audience
+    if ([...this.#members.all()].some(hasOtherPassword)) {
       const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
-      this.#emit({ kind: 'sendAll', except: from, frame: empty, lossy: false, only: isStranger })
+      this.#emit({
+        kind: 'sendAll',
+        except: from,
+        frame: empty,
+        lossy: false,
+        only: hasOtherPassword,
+      })
     }
 
     this.#send(from, { kind: 'appended', position, token })
@@ -439,7 +461,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return true
     }
 
-    return isEpochRecord(payload) && this.#readerRecords.take(from.peer, 1, this.#nowMs).ok
+    return isEpochRecord(payload) && this.#readOnlyAppends.take(from.peer, 1, this.#nowMs).ok
   }
 
   #broadcast(from: Member, bytes: Uint8Array): void {
@@ -478,6 +500,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   // ---- rate limits and refusals -----------------------------------------------------------------
+  //
+  // Each socket has a limit on bytes, and one on *tokens*, which price a message by the work that
+  // it causes. A third limit counts the refusals, and ends the socket of a client that ignores
+  // them.
 
   #tokenCost(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
@@ -489,10 +515,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
-  #charge(from: Member, cost: number, length: number, type: number): boolean {
+  #chargeSender(from: Member, tokenCost: number, byteCost: number, frameType: number): boolean {
     const nowMs = this.#nowMs
-    const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, cost, nowMs)
-    const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, length, nowMs)
+    const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, tokenCost, nowMs)
+    const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, byteCost, nowMs)
     this.#emit({ kind: 'save', member: from })
 
     if (tokens.ok && bytes.ok) {
@@ -507,7 +533,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       tokens.ok ? 0 : tokens.retryAfterMs,
       bytes.ok ? 0 : bytes.retryAfterMs,
     )
-    this.#rateLimit(from, type, retryAfterMs)
+    this.#rateLimit(from, frameType, retryAfterMs)
 
     return false
   }

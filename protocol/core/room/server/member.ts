@@ -13,10 +13,13 @@ export type Endpoint = Pick<RosterMember, 'peer' | 'session'>
 
 /** The counters of a room (room-state.ts). */
 export interface RoomHeader {
+  /** Identifies the room's log. Each restart begins a new one. */
   readonly logId: number
   /** Increases with every change of the other fields. */
   readonly revision: number
+  /** The position of the log's newest entry. */
   readonly position: number
+  /** The highest `connectedAtMs` that any member has been given. */
   readonly lastConnectedAtMs: number
   /** The number of members that are reconnecting. */
   readonly reconnecting: number
@@ -67,7 +70,10 @@ export function newMember(entry: RosterMember, nowMs: number, audience = 0): Mem
   }
 }
 
-/** Replaces the member's metadata, except for the leading origin that the edge wrote. */
+/**
+ * Replaces the member's metadata. In a group, its first `originBytes` bytes stay, because the edge
+ * wrote them (../origin.ts).
+ */
 export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): void {
   member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }

@@ -4,14 +4,18 @@
 // A member that loses its socket keeps its place for the grace period, and the others are told that
 // it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
 // current state, which a returning client reads from the roster.
+//
+// A join's `stay` is the part with which a client resumes its membership. An *absentee* is an
+// endpoint outside the room that may still hold its key (absentees.ts). welcome.ts builds the
+// frames that a new socket receives.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { NEVER, NO_BYTES } from '../../base/units.ts'
+import { NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
+import type { LeftReason } from '../../wire/frame-registry.ts'
+import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { memberAddress } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
@@ -22,20 +26,13 @@ import type {
   RemovalReason,
   RoomEffect,
 } from './host-interface.ts'
-import { CONNECTIONS_OF_PEER_MAX, KEEP_ALIVE_MS } from './limits.ts'
+import { CONNECTIONS_OF_PEER_MAX } from './limits.ts'
 import { type Endpoint, type Member, newMember, setMetadata } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
 import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
-
-/**
- * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into
- * one batch. The last frame is marked, even if it is empty.
- */
-const ROSTER_FRAME_BYTES = 32_000
-/** The size of a roster entry without its credentials and metadata. */
-const MEMBER_FIXED_BYTES = 65
+import { keepAliveIntervalMs, type WelcomeFlags, welcomeFrames } from './welcome.ts'
 
 export interface MembershipContext {
   readonly members: Members
@@ -63,7 +60,9 @@ export class Membership {
 
   /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
   join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
-    if (source !== undefined && this.#countReservedPlaces(source, join) >= source.placesLeft) {
+    const isOverIpLimit =
+      source !== undefined && this.#countReservedPlaces(source, join) >= source.placesLeft
+    if (isOverIpLimit) {
       return this.#context.emit({ kind: 'refuseJoin', code: 'edge-busy' })
     }
 
@@ -92,7 +91,7 @@ export class Membership {
         return this.#readmit(reconnecting, join)
       }
 
-      this.#stopWaitingFor(reconnecting, 'closed')
+      this.#endGracePeriod(reconnecting, 'closed')
     }
 
     if (this.#makePlaceFor(join.peer, peerConnections)) {
@@ -124,14 +123,17 @@ export class Membership {
     const reconnecting = this.#reconnectingSessions(peer)
     const [oldest] = reconnecting
     if (oldest !== undefined && connectedCount + reconnecting.length >= CONNECTIONS_OF_PEER_MAX) {
-      this.#stopWaitingFor(oldest, 'timeout')
+      this.#endGracePeriod(oldest, 'timeout')
     }
 
     return this.#size() < config.peersMax
   }
 
+  /** Begins a new membership. */
   #admit(join: JoinFrame, credentials: Uint8Array, access: Uint8Array): void {
     const { nowMs, emit } = this.#context
+
+    // A small room forwards the newcomer's first handshake message, which saves it a round trip.
     const hello = this.#size() < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
 
     // Copy the fields, because views would keep the whole join in memory, including its hello.
@@ -158,6 +160,7 @@ export class Membership {
     this.#announce(encode({ kind: 'joined', member, hello }), { except: member })
   }
 
+  /** Continues the membership of a member that returns within its grace period. */
   #readmit(record: ReconnectingMember, join: JoinFrame): void {
     const { nowMs } = this.#context
     const connectedAtMs = this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs)
@@ -184,83 +187,20 @@ export class Membership {
     this.#announce(encode({ kind: 'returned', member }), { except: member })
   }
 
-  /** Sends the room's limits, the entries that the member has missed, and the other members. */
-  #welcome(
-    member: Member,
-    join: JoinFrame,
-    flags: Pick<WelcomeFrame, 'resumed' | 'greeted'>,
-  ): void {
-    const { config, nowMs, emit } = this.#context
-    const { peersMax, presenceTimeoutMs, tokens, bytes } = config
-    const welcome = encode({
-      kind: 'welcome',
-      version: WIRE_VERSION,
-      ...flags,
-      address: member.address,
-      keepAliveMs: keepAliveIntervalMs(config),
-      presenceTimeoutMs,
-      peersMax,
-      tokensPerSecond: tokens.perSecond,
-      tokensBurst: tokens.burst,
-      bytesPerSecond: bytes.perSecond,
-      bytesBurst: bytes.burst,
-      logId: this.#state.logId,
-      position: this.#state.position,
-      joinPosition: member.joinPosition,
-      connectedAtMs: member.connectedAtMs,
-      nowMs: Math.floor(nowMs),
-    })
-
-    const rights = [...this.#state.reconnecting()].map(({ access }) => access)
-    const roster = rosterFrames(this.#rosterFor(member))
-    const replay = this.#replayFor(member, join)
-
-    // On an open edge, the frames with rights are empty.
-    for (const frame of [welcome, ...replay, ...rights, ...roster]) {
-      if (frame.length > 0) {
-        emit({ kind: 'send', to: member, frame })
-      }
-    }
-  }
-
-  /**
-   * Returns the frames that the member has missed. If our log is older than the one that the member
-   * has read, it is returning from another edge. It then gets no replay, because it would mistake
-   * the leaves that the move caused here for real ones.
-   */
-  #replayFor(member: Member, { stay }: JoinFrame): Uint8Array[] {
-    const { replayedBytes, nowMs } = this.#context
-    if (stay === undefined || stay.logId === 0 || stay.logId > this.#state.logId) {
-      return []
-    }
-
-    const entries =
-      stay.logId === this.#state.logId
-        ? this.#state.entriesAfter(Math.max(stay.position, member.joinPosition - 1))
-        : this.#entriesSinceRestart(member)
-    const frames = entries.flatMap((entry) => replayFrames(entry, member))
-
-    const bytes = frames.reduce((sum, frame) => sum + frame.length, 0)
-    return replayedBytes.take(member.peer, bytes, nowMs).ok ? frames : []
-  }
-
-  /**
-   * Returns the entries of a new log that the member may see. Anyone can claim to have been a
-   * member before the restart, so that claim counts only if another member awaits this one. The
-   * joins of the current members are always included, because the roster lists them anyway.
-   */
-  #entriesSinceRestart(member: Member): StoredEntry[] {
-    const awaitedFrom = this.#state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
-    const first = Math.min(member.joinPosition, awaitedFrom)
+  #welcome(member: Member, join: JoinFrame, flags: WelcomeFlags): void {
+    const { config, state, replayedBytes, nowMs, emit } = this.#context
     const roster = [...this.#rosterFor(member)]
-    const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
+    const context = { config, state, roster, replayedBytes, nowMs }
 
-    return this.#state
-      .entriesAfter(0)
-      .filter(({ position }) => position >= first || joinPositions.has(position))
+    for (const frame of welcomeFrames(context, member, join, flags)) {
+      emit({ kind: 'send', to: member, frame })
+    }
   }
 
-  /** Records whom a member awaits after a restart. They may have been banned in the meantime. */
+  /**
+   * Records the endpoints that a member (the `witness`) knew before a restart, and still awaits.
+   * They may have been banned in the meantime.
+   */
   expect(endpoints: readonly Endpoint[], witness: Member): void {
     const { removed, nowMs, emit } = this.#context
     if (removed.has(witness)) {
@@ -274,6 +214,7 @@ export class Membership {
     }
   }
 
+  /** Lists the other members. In a group, a member also gets its own entry (../origin.ts). */
   *#rosterFor(member: Member): Iterable<RosterMember> {
     if (this.#context.originBytes > 0) {
       yield ownEntry(member)
@@ -321,6 +262,7 @@ export class Membership {
       return this.#logLeave(member, reason, access)
     }
 
+    // A member that went silent long ago has already used up its grace period.
     if (untilMs <= nowMs) {
       return this.#logLeave(member, 'timeout', access)
     }
@@ -350,7 +292,7 @@ export class Membership {
 
     for (const record of this.#reconnectingSessions(peer)) {
       if (isAffected(record.member)) {
-        this.#stopWaitingFor(record, 'revoked')
+        this.#endGracePeriod(record, 'revoked')
       }
     }
 
@@ -375,7 +317,7 @@ export class Membership {
 
     for (const record of [...this.#state.reconnecting()]) {
       if (record.untilMs <= nowMs) {
-        this.#stopWaitingFor(record, record.hasLostAccess ? 'revoked' : 'timeout')
+        this.#endGracePeriod(record, record.hasLostAccess ? 'revoked' : 'timeout')
       }
     }
 
@@ -401,7 +343,7 @@ export class Membership {
     return Math.max(this.#context.members.lastPingMs(member), member.activeAtMs)
   }
 
-  #stopWaitingFor(record: ReconnectingMember, reason: LeftReason): void {
+  #endGracePeriod(record: ReconnectingMember, reason: LeftReason): void {
     this.#state.removeReconnecting(record)
     this.#logLeave(record.member, reason, record.access)
   }
@@ -412,6 +354,8 @@ export class Membership {
     access: Uint8Array,
   ): void {
     const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
+
+    // The members stop using a revoked member's keys at once, so a later ban would change nothing.
     const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
     this.#appendAndAnnounce({ frame, absentee, access })
   }
@@ -437,51 +381,4 @@ export class Membership {
   #size(): number {
     return this.#connectedMembers().length + this.#state.reconnectingCount
   }
-}
-
-/** Returns the frames with which an entry is replayed to a member. */
-function replayFrames(entry: StoredEntry, member: Member): Uint8Array[] {
-  const { sender, position, token, frame } = entry
-  if (sender === ROOM_ITSELF) {
-    return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
-  }
-
-  // The address may have belonged to another member before this one joined.
-  const isOwnFrame = sender === member.address && position > member.joinPosition
-  if (isOwnFrame) {
-    return [encode({ kind: 'appended', position, token })]
-  }
-
-  if (entry.audience !== member.audience) {
-    return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
-  }
-
-  return [frame]
-}
-
-/** A member can lose two pings without reaching the presence timeout. */
-function keepAliveIntervalMs({ presenceTimeoutMs }: RoomConfig): number {
-  return Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3))
-}
-
-/** Splits the roster into frames of at most `ROSTER_FRAME_BYTES`. */
-function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
-  const frames: Uint8Array[] = []
-  let part: RosterMember[] = []
-  let bytes = 0
-
-  for (const member of members) {
-    const memberBytes = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
-    if (bytes + memberBytes > ROSTER_FRAME_BYTES) {
-      frames.push(encode({ kind: 'roster', last: false, members: part }))
-      part = []
-      bytes = 0
-    }
-
-    part.push(member)
-    bytes += memberBytes
-  }
-
-  frames.push(encode({ kind: 'roster', last: true, members: part }))
-  return frames
 }

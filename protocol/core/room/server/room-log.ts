@@ -23,13 +23,15 @@ export interface StoredEntry {
   readonly sender: number
   /** The peer that the entry counts against (see `ownerKey`). Empty for the room's own entries. */
   readonly owner: string
-  /** The sender's audience. Other members get the frame without its payload. */
+  /** Identifies the sender's password. Members with another one get no payload. */
   readonly audience: number
   /** For a leave or a revocation, the peer id and session that absentees.ts needs. */
   readonly absentee: Uint8Array
   /** The token by which the sender recognizes its frame. */
   readonly token: number
-  /** For a join or leave on a closed edge, the member's `access` frame. Otherwise empty. */
+  /**
+   * For a join or leave, the frame with the member's rights. Empty if the edge admits everybody.
+   */
   readonly access: Uint8Array
   /** The frame as the other members receive it. */
   readonly frame: Uint8Array
@@ -67,6 +69,7 @@ export class RoomLog {
     }
   }
 
+  /** Evicts the entries that are too old. The oldest entry is also the oldest of its owner. */
   expire(nowMs: number): void {
     for (const entry of this.#entries) {
       if (nowMs - entry.atMs <= LOG_RETENTION_MS) {

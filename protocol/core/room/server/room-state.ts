@@ -5,6 +5,9 @@
 // Log entries and reconnecting members are spread over all attachments (shares.ts). The room's
 // counters form a small *header*, which each change writes to a few attachments. The copy with the
 // highest revision is the current one.
+//
+// A member's *term* is its `connectedAtMs`. Clients choose the member with the lowest term as the
+// room's host (../host-election.ts), so terms must be unique and increasing.
 
 import { toBase64url } from '../../base/encoding.ts'
 import { NO_BYTES } from '../../base/units.ts'
@@ -33,11 +36,14 @@ export class RoomState {
   readonly #shares = new Shares()
   readonly #log = new RoomLog((entry) => this.#shares.delete(entry))
   readonly #reconnecting = new Map<string, ReconnectingMember>()
+  /** The slots of the reconnecting members, which newcomers must not get. */
   readonly #reservedSlots = new Set<number>()
+  /** The revision of the header from which this state was restored. */
   readonly #loadedRevision: number
   #revision: number
   #position: number
   #lastConnectedAtMs: number
+  /** When the last of the reconnecting members must have returned. */
   #lastGraceEndMs = 0
   #hasChanged = false
 
@@ -72,7 +78,7 @@ export class RoomState {
       if (record.kind === 'entry') {
         entries.push(record)
       } else {
-        state.#reserve(record)
+        state.#holdPlace(record)
       }
     }
 
@@ -101,7 +107,10 @@ export class RoomState {
     return mustStayAwake ? this.#lastGraceEndMs : 0
   }
 
-  /** True if the member was not visible when the state was restored, and had a newer header. */
+  /**
+   * True if the member's header is newer than the one that we restored. That happens if its socket
+   * was already closing when the object woke, so that we could not see it.
+   */
   isOutdatedBy(member: Member): boolean {
     return !this.#shares.has(member) && member.header.revision > this.#loadedRevision
   }
@@ -113,6 +122,7 @@ export class RoomState {
    * the term that the member knows, even if that term is from before a restart.
    */
   nextConnectedAtMs(knownTerm: number, nowMs: number): number {
+    // We believe the member's claim only up to a limit.
     const claimed = Math.min(knownTerm, nowMs + TERM_LEAD_MAX_MS)
     this.#lastConnectedAtMs = Math.max(Math.floor(nowMs), this.#lastConnectedAtMs + 1, claimed + 1)
     return this.#lastConnectedAtMs
@@ -142,7 +152,7 @@ export class RoomState {
   }
 
   addReconnecting(record: ReconnectingMember): void {
-    this.#reserve(record)
+    this.#holdPlace(record)
     this.#shares.add(record)
     this.#hasChanged = true
   }
@@ -154,7 +164,7 @@ export class RoomState {
     this.#hasChanged = true
   }
 
-  #reserve(record: ReconnectingMember): void {
+  #holdPlace(record: ReconnectingMember): void {
     this.#reconnecting.set(endpointKey(record.member), record)
     this.#reservedSlots.add(slotOf(record.member.address))
     this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)

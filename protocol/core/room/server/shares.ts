@@ -17,6 +17,7 @@ export interface ReconnectingMember {
   readonly kind: 'reconnecting'
   readonly member: RosterMember
   readonly untilMs: number
+  /** Equal for members with the same password. */
   readonly audience: number
   /** The hash of the IP address that its place counts against. Empty if there is no limit. */
   readonly source: string
@@ -65,6 +66,7 @@ export class Shares {
   readonly #shares = new Map<Member, Share>()
   readonly #shareByRecord = new Map<SharedRecord, Share>()
   readonly #unsaved = new Set<SharedRecord>()
+  /** The shares that the next `commit` must write. */
   readonly #changed = new Set<Share>()
 
   /** The connected members. */
@@ -112,6 +114,7 @@ export class Shares {
     }
   }
 
+  /** Moves the records of a member whose socket has closed to the other shares. */
   removeHolder(holder: Member): void {
     const share = this.#shares.get(holder)
     if (share === undefined) {
@@ -178,6 +181,7 @@ export class Shares {
     this.#changed.add(share)
   }
 
+  /** Returns a share that has room for the record, or undefined if it must stay unsaved. */
   #findShare(record: SharedRecord, preferred: Share | undefined): Share | undefined {
     if (recordBytes(record) > SHARE_BYTES_MAX) {
       return undefined
@@ -219,6 +223,10 @@ export class Shares {
   }
 }
 
+/**
+ * Chooses the log entry to displace. It belongs to the peer whose entries take the most space, so
+ * that a flood displaces only itself. Reconnecting members are never displaced.
+ */
 function oldestOfHeaviestOwner(records: readonly SharedRecord[]): StoredEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
   const bytesByOwner = new Map<string, number>()

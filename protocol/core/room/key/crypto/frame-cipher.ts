@@ -3,6 +3,9 @@
 // Every member has the key, so only the signature shows who sent a frame. Both the signature and
 // the ciphertext are bound to the room, the sender's member hash and the whole header. A member
 // therefore cannot even pass off another's ciphertext as its own.
+//
+// A *member hash* identifies one membership, from a join to its leave. An *epoch record* is a
+// signed, unencrypted frame with which a member announces a fresh room key.
 
 import { concat, utf8 } from '../../../base/bytes.ts'
 import * as t from '../../../base/codec.ts'
@@ -15,10 +18,12 @@ import { cipherKey, type FrameKey } from './schedule.ts'
 
 export interface FrameCipherOptions {
   readonly suite: Pick<Suite, 'aead' | 'random'>
+  /** A hash that identifies the room. */
   readonly tag: Uint8Array
   /** Our own member hash. */
   readonly self: string
   readonly identity: Pick<IdentityKey, 'signCompact'>
+  /** Derived from the room's password, if it has one. It is mixed into every cipher key. */
   readonly passwordKey?: Uint8Array | undefined
 }
 
@@ -26,6 +31,7 @@ export interface FrameCipherOptions {
 export interface EpochRecord {
   readonly keyId: string
   readonly presenceId: string
+  /** The last join or record that the announcer had seen in the room's log. */
   readonly seen: LogPosition
 }
 
@@ -37,7 +43,10 @@ export class FrameCipher {
     this.#options = options
   }
 
-  /** Reads the key's secret before it returns, so the key may be erased while this is pending. */
+  /**
+   * Encrypts and signs a frame. `seen` is the last join or record that we have seen in the log.
+   * This reads the key's secret before it returns, so the key may be erased while it is pending.
+   */
   async seal(key: FrameKey, content: FrameContent, seen: LogPosition): Promise<Uint8Array> {
     const { suite, self } = this.#options
     const { kind, stream, counter, plaintext } = content
@@ -52,6 +61,7 @@ export class FrameCipher {
   }
 
   signRecord({ keyId, presenceId, seen }: EpochRecord): Promise<Uint8Array> {
+    // A record is not encrypted, so its nonce, stream and counter are unused and zero.
     const nonce = new Uint8Array(SIZES.nonce)
     const header = t.encode(HEADER, { kind: 'epoch', keyId, stream: 0, counter: 0, seen, nonce })
     return this.#sign(header, t.encode(ID, presenceId))
@@ -92,6 +102,7 @@ export class FrameCipher {
   }
 }
 
+/** Reads the record from a frame of the kind `epoch`. */
 export function recordOf({ header, body }: Frame): EpochRecord {
   return { keyId: header.keyId, presenceId: t.decode(ID, body), seen: header.seen }
 }

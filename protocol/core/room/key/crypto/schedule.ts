@@ -3,6 +3,10 @@
 // It uses noble's SHA-256 instead of the platform's, because that one is synchronous. A join must
 // advance the key before the next entry of the log is handled, and a newcomer hashes up to a
 // thousand short inputs, for which WebCrypto's overhead is larger than the work.
+//
+// An *epoch* is a series of room keys that begins with a random secret, and advances with each
+// join. A key's *holders* are the members that may have it, and the *founders* are the first
+// holders of an epoch.
 
 import { hmac } from '@noble/hashes/hmac.js'
 import { sha256 } from '@noble/hashes/sha2.js'
@@ -16,6 +20,7 @@ export const ID_BYTES = 16
 export const SECRET_BYTES = 32
 
 const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
+/** Each use of the hash or the MAC has a label of its own, so that no two can be confused. */
 const LABELS = {
   tag: label('tag'),
   member: label('member'),
@@ -86,6 +91,7 @@ export function listHash(founders: readonly string[]): string {
   return toBase64url(hash(LABELS.list, utf8(founders.join(''))))
 }
 
+/** The `holdersHash` of an epoch's first key. `list` is the `listHash` of its founders. */
 export function firstHoldersHash(tag: Uint8Array, presenceId: string, list: string): Uint8Array {
   return hash(LABELS.epoch, tag, utf8(presenceId + list))
 }
@@ -94,6 +100,7 @@ export function nextHoldersHash(holdersHash: Uint8Array, member: string): Uint8A
   return hash(LABELS.holder, holdersHash, utf8(member))
 }
 
+/** The id depends on the holders, so members that disagree about them get different ids. */
 export function roomKey(secret: Uint8Array, holdersHash: Uint8Array): RoomKey {
   return { id: toId(mac(secret, LABELS.keyId, holdersHash)), secret, holdersHash }
 }
@@ -104,6 +111,7 @@ export function nextRoomKey(key: RoomKey, member: string): RoomKey {
   return roomKey(mac(key.secret, LABELS.join, holdersHash), holdersHash)
 }
 
+/** Presence has one key for the whole epoch, so that newcomers can read what was set earlier. */
 export function presenceSecret(epochSecret: Uint8Array): Uint8Array {
   return mac(epochSecret, LABELS.presence)
 }

@@ -1,0 +1,113 @@
+// The configuration, inputs and effects of the client's side of a room (machine.ts).
+//
+// The host owns the WebSocket, and identifies each one by a number. Members are identified by their
+// connection ids. The room's *log* is its numbered sequence of joins, leaves and reliable frames,
+// and its *roster* is the list of its members.
+
+import type { Random } from '../../base/machine-interface.ts'
+import type {
+  SocketEffect,
+  SocketEnd,
+  SocketInput,
+} from '../../reconnecting-socket/reconnecting-socket.ts'
+import type { JoinFrame } from '../../wire/frames.ts'
+import type { LogEvent } from './log-reader.ts'
+import type { KnownMember } from './roster.ts'
+
+export interface RoomClientConfig {
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+  /**
+   * Proves to the edge that the session is ours. Other members see the session id, but never this
+   * secret.
+   */
+  readonly sessionSecret: Uint8Array
+  readonly credentials?: Uint8Array | undefined
+  readonly metadata: Uint8Array
+  readonly random: Random
+  /**
+   * The machine gives up if the first join takes longer than this. Once it has joined, it retries
+   * forever.
+   */
+  readonly firstJoinWithinMs: number
+  /**
+   * If true, a member that loses its socket departs immediately, and the log is not replayed. This
+   * suits features that use a room only to find peers.
+   */
+  readonly dropsLostMembers?: boolean
+}
+
+export type RoomClientInput =
+  | SocketInput
+  | {
+      readonly kind: 'socketMessage'
+      readonly socket: number
+      readonly bytes: Uint8Array
+      /** Set if the message has waited in a buffer, which must not delay the room's clock. */
+      readonly receivedAtMs?: number | undefined
+    }
+  /**
+   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
+   * frame header into the `PAYLOAD_AT` bytes before the payload.
+   */
+  | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
+  /** Like `relay`, for setting up a direct connection. It overtakes the queued frames. */
+  | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
+  /** Sends a frame to all members, without any guarantee of delivery. */
+  | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
+  /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
+  | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
+  /**
+   * Sets our credentials, and the `audience` number that members with our password share. This must
+   * precede `start`, because both are fixed until we leave.
+   */
+  | { readonly kind: 'identify'; readonly credentials: Uint8Array; readonly audience: number }
+  /** Replaces our metadata in the roster. */
+  | { readonly kind: 'describe'; readonly metadata: Uint8Array }
+  /**
+   * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
+   * the page resumes.
+   */
+  | { readonly kind: 'pageHidden' }
+  /** The current microtask has ended, so the frames collected during it can be sent. */
+  | { readonly kind: 'endOfTurn' }
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'leave' }
+
+export type RoomClientEffect =
+  | SocketEffect
+  /** The room has sent a new pass, with which later sockets can be opened. */
+  | { readonly kind: 'passRenewed'; readonly pass: string }
+  | {
+      readonly kind: 'openSocket'
+      readonly socket: number
+      readonly join: JoinFrame
+      readonly pass: string
+    }
+  | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
+  /**
+   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted`
+   * is true if the members received our hello.
+   */
+  | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
+  | Exclude<LogEvent, { kind: 'arrived' }>
+  /** In small rooms, `hello` is the first message of the joining member's handshake. */
+  | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
+  /** Another member has sent us a frame through the room. */
+  | {
+      readonly kind: 'received'
+      readonly as: 'relay' | 'signal' | 'broadcast'
+      readonly from: KnownMember
+      readonly payload: Uint8Array
+    }
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  | { readonly kind: 'throttled' }
+  /**
+   * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
+   * effect follows.
+   */
+  | { readonly kind: 'blocked'; readonly retryAfterMs: number }
+  /** The client left, or cannot join. This is the last effect. */
+  | { readonly kind: 'ended'; readonly reason: EndReason }
+
+export type EndReason = 'left' | SocketEnd

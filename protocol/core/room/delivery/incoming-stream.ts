@@ -1,0 +1,85 @@
+// The reliable messages of one sender and priority that cannot be delivered yet. inbox.ts decides
+// when they can.
+//
+// The sender numbers its *room-wide* messages. Each arrives as a *copy* over the link, as a *frame*
+// in the room's log, or both. An *addressed* message is for us alone, and has no number of its own.
+
+import { Queue } from '../../base/queue.ts'
+import { NEVER } from '../../base/units.ts'
+
+/** A room-wide message that waits for its turn. */
+export interface WaitingMessage<Message> {
+  readonly number: number
+  /** The message that must be delivered first. The numbers in between may be skipped. */
+  readonly previous: number
+  /** Where it came from. `awaited` is a frame that tells us to wait for the copy. */
+  readonly source: 'link' | 'log' | 'awaited'
+  readonly message: Message | undefined
+  /** The number of bytes that count against the inbox's memory limit. */
+  readonly cost: number
+  readonly arrivedAtMs: number
+}
+
+/** A message to us alone that waits for the room-wide message with the number `after`. */
+interface AddressedMessage<Message> {
+  readonly after: number
+  readonly message: Message
+  readonly arrivedAtMs: number
+}
+
+export class IncomingStream<Message> {
+  readonly sender: string
+  /** The number of the next room-wide message. */
+  next = 1
+  /**
+   * Whether we know at which number the sender's messages to us start. It is `unknown` until the
+   * first message after our join, and `anywhere` while we have blocked the sender.
+   */
+  start: 'known' | 'unknown' | 'anywhere' = 'unknown'
+  /** The numbers that we skipped because the first frame that we saw came after them. */
+  skipped = { from: 0, through: 0 }
+  /** The number of the last room-wide message that was given to the application. */
+  lastDelivered = 0
+  /** The highest number that the link has mentioned. No copy up to it is still on its way. */
+  highestByLink = 0
+  /** How many gaps the log had had when it last gave us a frame of this stream. */
+  logGaps = 0
+  readonly addressed = new Queue<AddressedMessage<Message>>()
+  readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()
+  /** The total cost of the waiting room-wide messages. */
+  waitingBytes = 0
+  #lowestNumber = NEVER
+
+  constructor(sender: string) {
+    this.sender = sender
+  }
+
+  /** The waiting room-wide message with the lowest number. */
+  get head(): WaitingMessage<Message> | undefined {
+    return this.waitingByNumber.get(this.#lowestNumber)
+  }
+
+  /** Adds a waiting message, or replaces the one with the same number. */
+  put(waiting: WaitingMessage<Message>): void {
+    const replacedCost = this.waitingByNumber.get(waiting.number)?.cost ?? 0
+    this.waitingBytes += waiting.cost - replacedCost
+    this.waitingByNumber.set(waiting.number, waiting)
+    this.#lowestNumber = Math.min(this.#lowestNumber, waiting.number)
+  }
+
+  removeHead(): void {
+    this.waitingBytes -= this.head?.cost ?? 0
+    this.waitingByNumber.delete(this.#lowestNumber)
+
+    // Numbers are usually consecutive, so a search is rarely needed.
+    this.#lowestNumber++
+    if (this.waitingByNumber.has(this.#lowestNumber)) {
+      return
+    }
+
+    this.#lowestNumber = NEVER
+    for (const number of this.waitingByNumber.keys()) {
+      this.#lowestNumber = Math.min(this.#lowestNumber, number)
+    }
+  }
+}

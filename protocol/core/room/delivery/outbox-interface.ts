@@ -1,0 +1,71 @@
+// The inputs and effects of a room's outbox (outbox.ts), which sends our reliable messages.
+//
+// A message travels over the links to its recipients, or as a frame in the room's log. For the log,
+// the host first *seals* the frame, which means encrypting and signing it, and then *appends* it.
+// Members are identified by their connection ids.
+
+import type { LoggedMessage } from './messages.ts'
+import type { LinkMessage, SendRequest } from './outbox-state.ts'
+
+/**
+ * `rejected` means that the member does not want the message, and `absent` that it did not list us
+ * at the time. After `failed`, it may or may not have the message.
+ */
+export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
+
+export type OutboxInput =
+  /** Sends a room-wide message. */
+  | ({ readonly kind: 'sendAll' } & SendRequest)
+  | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
+  /** The caller has stopped waiting for the result. The message may still arrive. */
+  | { readonly kind: 'cancel'; readonly token: number }
+  /** `stay` differs each time that the member's application joins the room. */
+  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
+  /** `hasTimedOut` is true if the member did not reconnect in time. */
+  | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
+  /** Whether the room has members that we have blocked. They hold the room key too. */
+  | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
+  /** Whether our socket is in the room. */
+  | { readonly kind: 'online'; readonly isOnline: boolean }
+  /** The outcome of `sendByLink`. */
+  | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
+  /** The answer to `seal`. */
+  | { readonly kind: 'sealed'; readonly append: number; readonly frame: Uint8Array }
+  /** The edge has confirmed an `append`. */
+  | { readonly kind: 'appended'; readonly append: number }
+  /** The edge has dropped something that we sent. */
+  | { readonly kind: 'throttled' }
+  /** We are about to leave, so members cannot count on our links any longer. */
+  | { readonly kind: 'closing' }
+  | { readonly kind: 'wake' }
+
+/**
+ * A send succeeds when a `member` or the `edge` has received the message, or when the room is
+ * `empty`. `unreachable` means that nobody confirmed it.
+ */
+export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
+
+/** Asks the host to encrypt and sign a frame for the log. */
+export interface SealRequest extends LoggedMessage {
+  readonly kind: 'seal'
+  /** Identifies this attempt to append the message. */
+  readonly append: number
+  readonly stream: number
+  readonly number: number
+  /** True if no former member may be able to read the frame. */
+  readonly withoutFormerMembers: boolean
+  /** True for the first frame since we entered the room, which should carry our presence. */
+  readonly isIntroduction: boolean
+}
+
+export type OutboxEffect =
+  | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
+  | SealRequest
+  /** Append a loss notice, so that members which lack this message report it as missed. */
+  | { readonly kind: 'reportLoss'; readonly stream: number; readonly number: number }
+  /** The frames that are being sealed are no longer needed. */
+  | { readonly kind: 'cancelSeals' }
+  /** Send the frame to the edge, which adds it to the log. */
+  | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
+  /** The result of the send with this token. */
+  | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }

@@ -1,0 +1,110 @@
+// The inputs and effects of the machine behind a room's key (machine.ts).
+//
+// To *seal* a frame is to encrypt and sign it, and to *open* it is the reverse. The host does both,
+// with keys that it requests from the machine. An *epoch* is a series of keys that begins with a
+// fresh secret, and is announced by a *record* in the room's log. Members are identified by their
+// member hashes.
+
+import type { DropReason } from '../../base/drops.ts'
+import type { Random } from '../../base/machine-interface.ts'
+import type { EpochRecord } from './crypto/frame-cipher.ts'
+import type { FrameKey } from './crypto/schedule.ts'
+import type { ServerEffect } from './key-server.ts'
+import type { MemberEntry } from './members.ts'
+import type { KeyAnswer, KeyRequest } from './messages.ts'
+import type { Continuity, FrameKind, KeyFailure, LogPosition } from './types.ts'
+import type { WaitingFrame } from './waiting-frames.ts'
+
+export interface SendingRule {
+  /** True if the frame must wait for a key that no former member holds. */
+  readonly withoutFormerMembers: boolean
+}
+
+/** A request for a key with which to seal a frame. The answer carries the same `token`. */
+export interface WaitingSender extends SendingRule {
+  readonly token: number
+  readonly frameKind: FrameKind
+}
+
+/** Inputs with `atMs` may have happened before the machine's code had loaded. */
+export type RoomKeyInput =
+  /** A member has joined, or its entry has changed. */
+  | { readonly kind: 'member'; readonly member: MemberEntry }
+  /** A member has left. If it `isRevoked`, we stop sending under its keys at once. */
+  | {
+      readonly kind: 'left'
+      readonly member: string
+      readonly isRevoked: boolean
+      readonly atMs: number
+    }
+  /** Our socket has joined or rejoined the room, and all members have been reported. */
+  | {
+      readonly kind: 'entered'
+      readonly self: MemberEntry
+      readonly continuity: Continuity
+      readonly atMs: number
+    }
+  /** Someone who is no longer in the room has been banned or revoked. */
+  | { readonly kind: 'outsiderRevoked' }
+  /** Our socket is lost. */
+  | { readonly kind: 'interrupted'; readonly atMs: number }
+  /** An epoch record with a valid signature. Records must arrive in the order of the log. */
+  | {
+      readonly kind: 'record'
+      readonly sender: string
+      readonly record: EpochRecord
+      readonly at: LogPosition
+    }
+  /** The log has accepted the record that we appended. */
+  | { readonly kind: 'ownRecord'; readonly at: LogPosition }
+  /** Requests the key of a received frame. The answer is `openWith`. */
+  | ({ readonly kind: 'open' } & WaitingFrame)
+  /** Requests a key for a frame that we want to send. The answer is `sealWith`. */
+  | ({ readonly kind: 'seal' } & WaitingSender)
+  | { readonly kind: 'cancelSeal'; readonly token: number }
+  /** A key request has arrived over the link to this endpoint. */
+  | { readonly kind: 'request'; readonly endpoint: string; readonly message: KeyRequest }
+  /** A member has answered our key request. */
+  | { readonly kind: 'answer'; readonly from: string; readonly message: KeyAnswer }
+  /** A member's link has acknowledged our request, or has failed. */
+  | {
+      readonly kind: 'requestSettled'
+      readonly to: string
+      readonly wanted: string
+      readonly isDelivered: boolean
+    }
+  /** The answer to `measure`. */
+  | { readonly kind: 'measured'; readonly operationMs: number }
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'close' }
+
+/** The host must read a key's secret at once, because a later input may erase it. */
+export type RoomKeyEffect =
+  | ServerEffect
+  /** Send a key request over the link to a member, and report `requestSettled`. */
+  | { readonly kind: 'ask'; readonly to: string; readonly message: KeyRequest }
+  /** Sign the record of our new epoch, and append it to the log. */
+  | { readonly kind: 'appendRecord'; readonly record: EpochRecord }
+  /** The key of a received frame, or why there is none. Only the first one for a token counts. */
+  | { readonly kind: 'openWith'; readonly token: number; readonly key: FrameKey | KeyFailure }
+  | {
+      readonly kind: 'sealWith'
+      readonly token: number
+      /** Undefined for an unreliable frame that cannot be sent now. */
+      readonly key: FrameKey | undefined
+      readonly seen: LogPosition
+    }
+  /** Publish our presence again, so that the roster no longer depends on an old key. */
+  | { readonly kind: 'resealPresence' }
+  /** Time one cryptographic operation, and report the result as `measured`. */
+  | { readonly kind: 'measure' }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+export interface RoomKeyOptions {
+  readonly tag: Uint8Array
+  /** Our own member hash. */
+  readonly self: string
+  readonly random: Random
+  /** Returns 32 bytes from a cryptographic source. */
+  randomSecret(): Uint8Array
+}

@@ -1,0 +1,159 @@
+// Builds the frames that a member's new socket receives first: the *welcome* with the room's
+// limits, a *replay* of the log entries that the member has missed, and the *roster* of members.
+//
+// The `stay` of a join says which log the client has read, and how far. Each restart of the room
+// begins a new log with a higher id.
+
+import { NEVER, NO_BYTES } from '../../base/units.ts'
+import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
+import type { RoomConfig } from './config.ts'
+import { KEEP_ALIVE_MS } from './limits.ts'
+import type { Member } from './member.ts'
+import type { PeerBuckets } from './peer-buckets.ts'
+import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
+import type { RoomState } from './room-state.ts'
+
+/**
+ * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into
+ * one batch. The last frame is marked, even if it is empty.
+ */
+const ROSTER_FRAME_BYTES = 32_000
+/** The size of a roster entry without its credentials and metadata. */
+const MEMBER_FIXED_BYTES = 65
+
+export interface WelcomeContext {
+  readonly config: RoomConfig
+  readonly state: RoomState
+  /** The members to list. */
+  readonly roster: readonly RosterMember[]
+  /** Limits how many bytes are replayed to each peer. */
+  readonly replayedBytes: PeerBuckets
+  readonly nowMs: number
+}
+
+/** Whether the socket continues a membership, and whether the others were sent its handshake. */
+export type WelcomeFlags = Pick<WelcomeFrame, 'resumed' | 'greeted'>
+
+export function welcomeFrames(
+  context: WelcomeContext,
+  member: Member,
+  join: JoinFrame,
+  flags: WelcomeFlags,
+): Uint8Array[] {
+  const { config, state, nowMs } = context
+  const { peersMax, presenceTimeoutMs, tokens, bytes } = config
+  const welcome = encode({
+    kind: 'welcome',
+    version: WIRE_VERSION,
+    ...flags,
+    address: member.address,
+    keepAliveMs: keepAliveIntervalMs(config),
+    presenceTimeoutMs,
+    peersMax,
+    tokensPerSecond: tokens.perSecond,
+    tokensBurst: tokens.burst,
+    bytesPerSecond: bytes.perSecond,
+    bytesBurst: bytes.burst,
+    logId: state.logId,
+    position: state.position,
+    joinPosition: member.joinPosition,
+    connectedAtMs: member.connectedAtMs,
+    nowMs: Math.floor(nowMs),
+  })
+
+  const rights = [...state.reconnecting()].map(({ access }) => access)
+  const roster = rosterFrames(context.roster)
+  const replay = missedFrames(context, member, join)
+
+  // On an edge that admits everybody, the frames with rights are empty.
+  return [welcome, ...replay, ...rights, ...roster].filter((frame) => frame.length > 0)
+}
+
+/**
+ * Returns the frames that the member has missed. If our log is older than the one that the member
+ * has read, it is returning from another edge. It then gets no replay, because it would mistake
+ * the leaves that the move caused here for real ones.
+ */
+function missedFrames(context: WelcomeContext, member: Member, { stay }: JoinFrame): Uint8Array[] {
+  const { state, replayedBytes, nowMs } = context
+  const wantsReplay = stay !== undefined && stay.logId !== 0
+  if (!wantsReplay || stay.logId > state.logId) {
+    return []
+  }
+
+  // Nobody may read entries from before its own join, whichever position it claims.
+  const isSameLog = stay.logId === state.logId
+  const entries = isSameLog
+    ? state.entriesAfter(Math.max(stay.position, member.joinPosition - 1))
+    : entriesSinceRestart(context, member)
+  const frames = entries.flatMap((entry) => replayFrames(entry, member))
+
+  // A peer that is over its limit gets no replay at all, and sees a gap.
+  const bytes = frames.reduce((sum, frame) => sum + frame.length, 0)
+  return replayedBytes.take(member.peer, bytes, nowMs).ok ? frames : []
+}
+
+/**
+ * Returns the entries of a new log that the member may see. Anyone can claim to have been a
+ * member before the restart, so that claim counts only if another member awaits this one. The
+ * joins of the current members are always included, because the roster lists them anyway.
+ */
+function entriesSinceRestart({ state, roster }: WelcomeContext, member: Member): StoredEntry[] {
+  const awaitedFrom = state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
+  const first = Math.min(member.joinPosition, awaitedFrom)
+  const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
+
+  return state
+    .entriesAfter(0)
+    .filter(({ position }) => position >= first || joinPositions.has(position))
+}
+
+/** Returns the frames with which an entry is replayed to a member. */
+function replayFrames(entry: StoredEntry, member: Member): Uint8Array[] {
+  const { sender, position, token, frame } = entry
+  if (sender === ROOM_ITSELF) {
+    // A member's rights precede its join.
+    return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
+  }
+
+  // The address may have belonged to another member before this one joined.
+  const isOwnFrame = sender === member.address && position > member.joinPosition
+  if (isOwnFrame) {
+    return [encode({ kind: 'appended', position, token })]
+  }
+
+  // A member with another password gets only the position, so that it sees no gap.
+  if (entry.audience !== member.audience) {
+    return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
+  }
+
+  return [frame]
+}
+
+/** A member can lose two pings without reaching the presence timeout. */
+export function keepAliveIntervalMs({ presenceTimeoutMs }: RoomConfig): number {
+  return Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3))
+}
+
+/** Splits the roster into frames of at most `ROSTER_FRAME_BYTES`. */
+function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
+  const frames: Uint8Array[] = []
+  let part: RosterMember[] = []
+  let bytes = 0
+
+  for (const member of members) {
+    const memberBytes = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
+    if (bytes + memberBytes > ROSTER_FRAME_BYTES) {
+      frames.push(encode({ kind: 'roster', last: false, members: part }))
+      part = []
+      bytes = 0
+    }
+
+    part.push(member)
+    bytes += memberBytes
+  }
+
+  frames.push(encode({ kind: 'roster', last: true, members: part }))
+  return frames
+}

@@ -1,0 +1,77 @@
+// The inputs and effects of the machine that multiplexes the byte streams of a link (machine.ts).
+//
+// The host passes on the application's calls, and carries the machine's messages over the link's
+// *streams lane*, which is reliable and ordered. A stream is identified by its number, and has a
+// sending and a receiving half that end separately.
+
+import type { DropReason } from '../base/drops.ts'
+import type { StreamRefusal } from './frames.ts'
+
+export type StreamsInput =
+  /** `stream` is a number from `reserve`. */
+  | { readonly kind: 'open'; readonly stream: number; readonly label: string }
+  /** Do not change the bytes until `drained`, or until the stream has ended. */
+  | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
+  /** The application has finished writing. */
+  | { readonly kind: 'end'; readonly stream: number }
+  /** The application aborts its writing side of the stream. */
+  | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
+  /** The application has stopped reading the stream. */
+  | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
+  /**
+   * Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed
+   * until then.
+   */
+  | { readonly kind: 'accept'; readonly stream: number }
+  | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
+  /** The application has read the given number of bytes. */
+  | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
+  /** A message has arrived on the streams lane. */
+  | { readonly kind: 'message'; readonly message: Uint8Array }
+  /** The peer acknowledged a message on the streams lane. */
+  | { readonly kind: 'settled'; readonly token: number }
+  /** The link has abandoned its unacknowledged messages. */
+  | { readonly kind: 'abandoned' }
+  | { readonly kind: 'wake' }
+
+/** `lost` means that the peer is gone, or no longer knows the stream. */
+export type Failure =
+  | { readonly why: 'reset' | 'stop'; readonly code: number }
+  | { readonly why: 'refused'; readonly reason: StreamRefusal }
+  | { readonly why: 'lost' | 'over-window' }
+
+export type StreamsEffect =
+  /** Send the message on the streams lane, and report `settled` with this token. */
+  | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
+  /** The peer has opened a stream. */
+  | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
+  /** The peer has accepted a stream that we opened. */
+  | { readonly kind: 'accepted'; readonly stream: number }
+  /** The bytes are a copy, which the host may keep. */
+  | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
+  /** The peer has finished writing. */
+  | { readonly kind: 'ended'; readonly stream: number }
+  /** Most of the queued data has been sent, so the application can write more. */
+  | { readonly kind: 'drained'; readonly stream: number }
+  /**
+   * The peer has received all of our data, including its end, and will deliver it to its
+   * application.
+   */
+  | { readonly kind: 'acknowledged'; readonly stream: number }
+  | {
+      readonly kind: 'failed'
+      readonly stream: number
+      readonly half: 'sending' | 'receiving' | 'both'
+      readonly failure: Failure
+    }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+export interface StreamsOptions {
+  /** A non-zero number that no other machine on this link has ever used. */
+  readonly instance: number
+  /**
+   * True for exactly one of the two peers. That peer uses even numbers for the streams that it
+   * opens.
+   */
+  readonly even: boolean
+}
