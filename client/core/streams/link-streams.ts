@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import {
-  type Failure,
+  type StreamFailure,
   type StreamsEffect,
   type StreamsInput,
   StreamsMachine,
@@ -163,7 +163,7 @@ export class LinkStreams {
     }
   }
 
-  #toError(failure: Failure): WaypostError {
+  #toError(failure: StreamFailure): WaypostError {
     switch (failure.why) {
       case 'reset':
         return abortedByPeerError('the peer reset the stream', failure.code)

@@ -35,7 +35,7 @@ export type StreamsInput =
   | { readonly kind: 'wake' }
 
 /** `lost` means that the peer is gone, or no longer knows the stream. */
-export type Failure =
+export type StreamFailure =
   | { readonly why: 'reset' | 'stop'; readonly code: number }
   | { readonly why: 'refused'; readonly reason: StreamRefusal }
   | { readonly why: 'lost' | 'over-window' }
@@ -62,7 +62,7 @@ export type StreamsEffect =
       readonly kind: 'failed'
       readonly stream: number
       readonly half: 'sending' | 'receiving' | 'both'
-      readonly failure: Failure
+      readonly failure: StreamFailure
     }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 

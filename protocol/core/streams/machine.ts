@@ -24,12 +24,17 @@ import type { Machine } from '../base/machine-interface.ts'
 import { KIB, MIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
-import type { Failure, StreamsEffect, StreamsInput, StreamsOptions } from './host-interface.ts'
+import type {
+  StreamFailure,
+  StreamsEffect,
+  StreamsInput,
+  StreamsOptions,
+} from './host-interface.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
-export type { Failure, StreamsEffect, StreamsInput } from './host-interface.ts'
+export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
 
 /**
  * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial
@@ -619,7 +624,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  #fail(stream: number, half: 'sending' | 'receiving' | 'both', failure: Failure): void {
+  #fail(stream: number, half: 'sending' | 'receiving' | 'both', failure: StreamFailure): void {
     this.#emit({ kind: 'failed', stream, half, failure })
   }
 
