@@ -5,8 +5,8 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import {
-  type Failure,
   STREAMS_UNSETTLED_BYTES_MAX,
+  type StreamFailure,
   type StreamsEffect,
   type StreamsInput,
   StreamsMachine,
@@ -33,8 +33,8 @@ export interface Half {
   acknowledged: boolean
   /** True once the side that did not open the stream has learned of it. */
   known: boolean
-  writerFailure: Failure | undefined
-  readerFailure: Failure | undefined
+  writerFailure: StreamFailure | undefined
+  readerFailure: StreamFailure | undefined
 }
 
 /** A stream as one side sees it. */
