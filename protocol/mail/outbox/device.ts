@@ -22,7 +22,7 @@ interface PutInFlight {
   isObsolete: boolean
 }
 
-export class Device {
+export class DeviceProgress {
   readonly cursor: DeviceCursor
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
@@ -61,7 +61,7 @@ export class Device {
     return !mayArrive && number > this.reached && number <= (this.refusal?.through ?? 0)
   }
 
-  resetLink(link: Device['link']): void {
+  resetLink(link: DeviceProgress['link']): void {
     this.link = link
     this.linkedThrough = 0
     this.stallAtMs = Infinity
@@ -125,6 +125,7 @@ export class Device {
     }
   }
 
+  /** `newest` is the stream's last message, up to which a refusal applies. */
   putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
     if (outcome.kind === 'later' && !outcome.isAnswered) {
@@ -145,6 +146,7 @@ export class Device {
       return
     }
 
+    // A changed device list is retried at once, unless the previous put has failed too.
     if (outcome.kind === 'refused') {
       this.refusal = { failure: outcome.failure, through: newest }
       this.retryAtMs = nowMs + REFUSED_RETRY_MS
