@@ -94,21 +94,22 @@ export const NUMBERS = {
   /**
    * A direct link that is in use or held is pinged after this much silence. A longer interval saves
    * battery, but a dead peer is noticed later. Idle links are pinged at most every 25 seconds.
+   * Default: 2,000. Range: 500 to 30,000. `suspectMs` must be at least 1,500 more.
    */
   pingIntervalMs: PATH_PING_MS,
   /**
    * Once this many messages are waiting for one peer, further messages of the application fail with
-   * `queue-full`.
+   * `queue-full`. Default: 10,000. Range: 100 to 10,000.
    */
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
   /**
    * How long a room-wide message waits on the link to a slow member, who then gets `missed`. The
-   * call's `timeoutMs` applies if longer.
+   * call's `timeoutMs` applies if longer. Default: 300,000. Range: 1,000 to 300,000.
    */
   messageTtlMs: LINK_TTL_MS,
   /**
    * When messages queue up, each priority is served this many times as often as the next lower one.
-   * With 1, all get equal turns.
+   * With 1, all get equal turns. Range: 1 to 4.
    */
   priorityRatio: 2,
   /**

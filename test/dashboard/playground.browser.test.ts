@@ -1,13 +1,11 @@
 // Uses every switch of the playground in a real browser. The page's own account is not enough, so
 // the tests type their own text, and watch the sockets through the browser's debugging protocol.
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Page, WebSocket } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'
+import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
 import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'
 import { PlaygroundPage } from './playground-page.ts'
@@ -203,17 +201,19 @@ describe('the playground on a local edge', () => {
   })
 
   it("talks to the README's code sample", async () => {
-    const readme = readFileSync(join(root, 'README.md'), 'utf8')
-    const [, sample = ''] = /```js\n(.*?)```/s.exec(readme) ?? []
     const logged: string[] = []
     page.on('console', (message) => logged.push(message.text()))
 
-    await runInConsole(sample.replaceAll('http://localhost:8787', edge.url))
+    await runInConsole(SAMPLES.readme.replaceAll('http://localhost:8787', edge.url))
     await tab.message('Ada', 'Hello, everyone').getByText('Grace').waitFor()
     await tab.message('Bob', 'Hello, everyone').waitFor()
 
     await tab.say('Bob', 'Welcome')
-    await expect.poll(() => logged).toContain('Bob says Welcome')
+    await tab.flip('Add more peers')
+    await expectStatedOutput(SAMPLES.readme, logged)
+
+    await tab.flip('Add more peers')
+    await expect.poll(() => page.locator('.topology .guest').count()).toBe(0)
   })
 
   it('fits a laptop and a phone, and is accessible in both colour schemes', async () => {

@@ -2,9 +2,9 @@
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { openBalancer, openDht } from '../../client/dht/index.ts'
-import { read } from '../project/repository/repository-files.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
 
 let edge: LocalEdge
 
@@ -13,16 +13,14 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge?.stop())
 
-/** Runs a sample of the guide's section in a new client, and returns what it has logged. */
-async function runSample(index: number): Promise<unknown[]> {
-  const [, section = ''] = read('docs/guides/dht.md').split('## Spread requests over peers')
-  const samples = [...section.matchAll(/^```js\n([\s\S]*?)^```$/gm)]
-  const code = samples[index]?.[1]?.replace(/^import .*$/gm, '')
+/** Runs a sample in a new client, and returns what it has logged. */
+async function runSample(sample: string): Promise<string[]> {
+  const code = sample.replace(/^import .*$/gm, '')
 
-  const logged: unknown[] = []
+  const logged: string[] = []
   const scope = {
     waypost: await openClient(edge.url),
-    console: { log: (value: unknown) => logged.push(value) },
+    console: { log: (value: unknown) => logged.push(String(value)) },
     openBalancer,
     openDht,
   }
@@ -48,9 +46,9 @@ const join = async (name: string) => (await openClient(edge.url)).join(name)
 const never = () => new Promise(() => {})
 
 it("runs the guide's samples", async () => {
-  await runSample(0)
+  await runSample(SAMPLES.balancerWorker)
 
-  expect(await runSample(1)).toEqual([3])
+  await expectStatedOutput(SAMPLES.balancerCaller, await runSample(SAMPLES.balancerCaller))
 })
 
 it('takes turns among the capable members, and follows them as they come and go', async () => {

@@ -25,7 +25,16 @@ export interface Caller {
 /** Returns the index of the chosen target. There must be at least one. */
 export type Strategy = (targets: readonly Target[], caller: Caller) => number
 
-/** How a balancer chooses the peer for a request. */
+/**
+ * How a balancer chooses the peer for a request.
+ *
+ * - `least-connections`: the peer with the fewest of your requests in progress.
+ * - `round-robin`: each peer in turn.
+ * - `weighted-response-time`: a random peer. One that answers twice as fast gets twice as many.
+ * - `geographic`: the least busy peer in the nearest region.
+ * - `consistent-hash`: the same peer for the same `key`. Concurrent requests spill over to other
+ *   peers, so use it for caches, and not for state.
+ */
 export type BalancerStrategy =
   | 'least-connections'
   | 'round-robin'

@@ -1,11 +1,12 @@
 // Type-checks the code examples in the README, in docs/ and in the doc comments of the public API
-// against the client. readme.browser.test.ts also runs some of them.
+// against the client. Other tests run those that test/support/samples.ts lists.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
+import { findUnstatedOutput, getStatedOutput, SAMPLES } from '../../support/samples.ts'
 import { ENTRY_POINTS, exportsOf, publicApi } from './public-api.ts'
 import { fileOf } from './reference-pages.ts'
 
@@ -202,6 +203,14 @@ it('type-checks every code example in the documentation against the client', () 
   const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
   expect(blocks.length).toBeGreaterThan(25)
   expect(problemsApart(withFilesAssembled(blocks), [KNOWN])).toEqual([])
+})
+
+it('states the output of every sample that a test runs, and of no other', () => {
+  const samples = Object.values(SAMPLES)
+  expect(samples.flatMap(findUnstatedOutput)).toEqual([])
+
+  const stated = pages.flatMap(codeOf).flatMap(([, code]) => getStatedOutput(code))
+  expect(stated.sort()).toEqual(samples.flatMap(getStatedOutput).sort())
 })
 
 it('type-checks every example in the doc comments of the public API', () => {

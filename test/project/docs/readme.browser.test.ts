@@ -1,15 +1,13 @@
 // Runs examples from the guides in real browsers. Only the address of the edge is changed. The
 // README's sample is run by test/dashboard/playground.browser.test.ts.
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type * as Api from '../../../client/index.ts'
-import { root } from '../../../scripts/paths.ts'
 import { goesOffline, TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { pageScript } from '../../support/page-script.ts'
+import { expectStatedOutput, SAMPLES } from '../../support/samples.ts'
 
 declare global {
   var api: typeof Api
@@ -38,20 +36,10 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/**
- * Returns the first code example under a heading, with its imports rewritten to read from the
- * global `api`.
- */
-function example(path: string, heading: string): string {
-  const text = readFileSync(join(root, path), 'utf8')
-  const [, code] =
-    new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
-  if (code === undefined) {
-    throw new Error(`${path} has no example under '${heading}'`)
-  }
-
+/** Makes a sample take its imports from the global `api`, and connect to our edge. */
+function adapt(code: string): string {
   return code
-    .replace(/^import (\{.*\}) from 'waypost(?:\/dht|\/mail)?'$/gm, 'const $1 = api')
+    .replace(/^import (\{.*\}) from 'waypost[\w/]*'$/gm, 'const $1 = api')
     .replace(/connect\('[^']*'/, `connect('${edge.url}'`)
 }
 
@@ -68,7 +56,7 @@ async function openPage(): Promise<Page> {
 async function run(page: Page, code: string): Promise<string[]> {
   const lines: string[] = []
   page.on('console', (message) => message.type() === 'log' && lines.push(message.text()))
-  await page.addScriptTag({ type: 'module', content: `${code}\nconsole.log('the end')` })
+  await page.addScriptTag({ type: 'module', content: `${adapt(code)}\nconsole.log('the end')` })
 
   return lines
 }
@@ -76,25 +64,39 @@ async function run(page: Page, code: string): Promise<string[]> {
 const logs = (lines: string[], line: string) =>
   expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
 
-it.each([
-  ['peerjs', 'Replace connections with a room', 'Hello', 'Welcome'],
-  ['trystero', 'Replace actions with channels', 'Ada says Hello', 'Ada says Hello'],
-  ['partykit', 'Replace broadcasts with a channel', 'Hello', 'the end'],
-])('the migration guide for %s connects two pages', async (name, heading, toFirst, toSecond) => {
-  const code = example(`docs/coming-from/${name}.md`, heading)
-  const first = await run(await openPage(), code)
-  await logs(first, 'the end')
-  const second = await run(await openPage(), code)
-  await Promise.all([logs(first, toFirst), logs(second, toSecond)])
+/** Runs the code in a new page, and returns that page's log once the code has finished. */
+async function runToEnd(code: string): Promise<string[]> {
+  const lines = await run(await openPage(), code)
+  await logs(lines, 'the end')
+
+  return lines
+}
+
+/** Declares the `room` that a guide has introduced before its sample. */
+const joining = (name: string) => `const room = await api.connect('/edge').join('${name}')\n`
+
+it.each(['peerjs', 'trystero', 'partykit'] as const)(
+  'the migration guide for %s connects two pages',
+  async (name) => {
+    const first = await runToEnd(SAMPLES[name])
+    const second = await runToEnd(SAMPLES[name])
+
+    await expectStatedOutput(SAMPLES[name], first, second)
+  },
+)
+
+it("the messages guide's example answers a request", async () => {
+  const [answering = ''] = SAMPLES.request.split('console.log')
+  await runToEnd(joining('sums') + answering)
+
+  await expectStatedOutput(SAMPLES.request, await runToEnd(joining('sums') + SAMPLES.request))
 })
 
 it("the files guide's example sends a file to the other page", async () => {
-  const enter = `const room = await (await api.connect('${edge.url}')).join('files')\n`
-  const code = enter + example('docs/guides/files.md', 'Send a file')
-  const first = await run(await openPage(), code)
-  await logs(first, 'the end')
-  await logs(await run(await openPage(), code), 'the end')
-  await logs(first, 'photo.jpg 7')
+  const first = await runToEnd(joining('files') + SAMPLES.files)
+  const second = await runToEnd(joining('files') + SAMPLES.files)
+
+  await expectStatedOutput(SAMPLES.files, first, second)
 })
 
 it("the identities guide's example restores an identity", async () => {
@@ -102,17 +104,13 @@ it("the identities guide's example restores an identity", async () => {
   const output: string[] = []
 
   for (let i = 0; i < 2; i++) {
-    const lines = await run(
-      page,
-      `{${example('docs/guides/identities.md', 'Back up and restore an identity')}}`,
-    )
+    const lines = await run(page, SAMPLES.backup)
     await logs(lines, 'the end')
     output.push(...lines.slice(0, -1))
   }
 
-  expect(output).toHaveLength(2)
-  expect(output[0]).toMatch(/^I am b[a-z2-7]{55}$/)
-  expect(output[1]).toBe(output[0])
+  await expectStatedOutput(SAMPLES.backup, output)
+  expect(output).toEqual([output[0], output[0]])
 })
 
 it("the mail guide's example reaches an offline peer, even from a page that was offline itself", async () => {
@@ -129,17 +127,15 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
     return waypost.id
   }, edge.url)
 
-  const code = example('docs/guides/mail.md', 'Send a message')
+  const code = SAMPLES.mail
     .replace('to: bob', `to: '${id}'`)
     .replace(/^await dm\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")
   const saw = await run(alice, code)
   await logs(saw, 'sent by mailbox')
-  const received = bob.evaluate(async (url) => {
-    const dm = (await api.connect(url, { identity: 'bob' })).channel('dm')
-    return new Promise((resolve) => dm.on('message', (text, { via }) => resolve([text, via])))
-  }, edge.url)
-  expect(await received).toEqual(['See you tomorrow', 'mailbox'])
-  await expect.poll(() => saw.join(), { timeout: 20_000 }).toMatch(/it is (delivered|read)/)
+
+  // Bob returns, and runs the sample up to its `send`.
+  const [listening = ''] = SAMPLES.mail.replace("'ada'", "'bob'").split('await dm.send')
+  await expectStatedOutput(SAMPLES.mail, saw, await run(bob, listening))
 
   await alice.reload()
   await alice.waitForFunction('globalThis.ready === true')
@@ -153,9 +149,5 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
 })
 
 it("the DHT guide's example finds published data", async () => {
-  const lines = await run(
-    await openPage(),
-    example('docs/guides/dht.md', 'Publish content under a name'),
-  )
-  await expect.poll(() => lines, { timeout: 20_000 }).toEqual(['hello, reader', 'the end'])
+  await expectStatedOutput(SAMPLES.dht, await runToEnd(SAMPLES.dht))
 })
