@@ -212,8 +212,9 @@ describe('the playground on a local edge', () => {
     await tab.flip('Add more peers')
     await expectStatedOutput(SAMPLES.readme, logged)
 
+    // Only the sample's own peer remains.
     await tab.flip('Add more peers')
-    await expect.poll(() => page.locator('.topology .guest').count()).toBe(0)
+    await expect.poll(() => page.locator('.topology .guest').count()).toBe(1)
   })
 
   it('fits a laptop and a phone, and is accessible in both colour schemes', async () => {
