@@ -5,11 +5,7 @@
 // and its *roster* is the list of its members.
 
 import type { Random } from '../../base/machine-interface.ts'
-import type {
-  SocketEffect,
-  SocketEnd,
-  SocketInput,
-} from '../../reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEffect, SocketEnd, SocketInput } from '../../reconnecting-socket/types.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
 import type { LogEvent } from './log-reader.ts'
 import type { KnownMember } from './roster.ts'

@@ -15,10 +15,8 @@
 import type { Machine } from '../../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
-import {
-  ReconnectingSocket,
-  type SocketState,
-} from '../../reconnecting-socket/reconnecting-socket.ts'
+import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
+import type { SocketState } from '../../reconnecting-socket/types.ts'
 import { tryFramesOf } from '../../wire/batch.ts'
 import {
   CLOSE_CODE_BASE,
