@@ -4,12 +4,12 @@
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
-import {
-  type NegotiationConfig,
-  type NegotiationEffect,
-  type NegotiationInput,
-  NegotiationMachine,
-} from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type {
+  NegotiationConfig,
+  NegotiationEffect,
+  NegotiationInput,
+} from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
@@ -103,8 +103,8 @@ export class Negotiation {
       }
     }
 
-    const off = state.kind === 'idle' ? this.#config.declineReason() : undefined
-    return off === undefined ? { state: state.kind } : { state: 'off', reason: off }
+    const reason = state.kind === 'idle' ? this.#config.declineReason() : undefined
+    return reason === undefined ? { state: state.kind } : { state: 'off', reason }
   }
 
   /** True if a connection exists or is being made. */
@@ -126,14 +126,11 @@ export class Negotiation {
     // If we would decline this peer's offer, we must not send it any information about our network.
     const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
     if (payload[0] === PROFILE_SIGNAL) {
-      if (isDeclined) {
-        return
+      if (!isDeclined) {
+        this.#receiveProfile(payload)
       }
 
-      const profile = decodeProfile(payload)
-      return profile === undefined
-        ? this.#link.dropped('malformed')
-        : this.#profiles.receive(profile)
+      return
     }
 
     const frame = tryDecode(payload)
@@ -157,6 +154,15 @@ export class Negotiation {
         return this.dispatch({ kind: 'signal', frame })
       default:
         return this.#link.dropped(frame === undefined ? 'malformed' : 'unexpected')
+    }
+  }
+
+  #receiveProfile(payload: Uint8Array): void {
+    const profile = decodeProfile(payload)
+    if (profile === undefined) {
+      this.#link.dropped('malformed')
+    } else {
+      this.#profiles.receive(profile)
     }
   }
 

@@ -10,12 +10,8 @@ import {
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import {
-  type AcceptResult,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
 
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'
@@ -33,7 +29,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
 
     for (const socket of this.sockets.all.keys()) {
-      this.#index(socket, this.sockets.savedOf(socket) ?? [])
+      this.#addSubscriber(socket, this.sockets.savedOf(socket) ?? [])
     }
   }
 
@@ -49,14 +45,19 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
     if (frame === undefined) {
       this.sockets.close(socket, 'malformed')
-    } else if (frame.type === 'ping') {
-      this.sockets.send(socket, Y_WEBRTC_PONG)
-    } else if (frame.type === 'publish') {
-      this.#publish(socket, frame.topic, frame.dataJson)
-    } else if (frame.type === 'subscribe') {
-      this.#subscribe(socket, frame.topics)
-    } else {
-      this.#unsubscribe(socket, frame.topics)
+      return
+    }
+
+    switch (frame.type) {
+      case 'ping':
+        this.sockets.send(socket, Y_WEBRTC_PONG)
+        return
+      case 'publish':
+        return this.#publish(socket, frame.topic, frame.dataJson)
+      case 'subscribe':
+        return this.#subscribe(socket, frame.topics)
+      case 'unsubscribe':
+        return this.#unsubscribe(socket, frame.topics)
     }
   }
 
@@ -66,10 +67,11 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
 
   #publish(from: WebSocket, topic: string, dataJson: string): void {
     const subscribers = this.#subscribers.get(topic)
-    if (
-      subscribers === undefined ||
-      !this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)
-    ) {
+    if (subscribers === undefined) {
+      return
+    }
+
+    if (!this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)) {
       return
     }
 
@@ -89,7 +91,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     const all = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
     if (areTopicsWithinLimits(all)) {
       this.sockets.saveValue(socket, all)
-      this.#index(socket, all)
+      this.#addSubscriber(socket, all)
     } else {
       this.sockets.close(socket, 'too-large')
     }
@@ -105,18 +107,15 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       }
     }
 
-    const left = this.sockets
-      .savedOf(socket)
-      ?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
-    this.sockets.saveValue(socket, left ?? [])
+    const saved = this.sockets.savedOf(socket) ?? []
+    const remaining = saved.filter((topic) => this.#subscribers.get(topic)?.has(socket))
+    this.sockets.saveValue(socket, remaining)
   }
 
-  #index(socket: WebSocket, topics: readonly string[]): void {
+  #addSubscriber(socket: WebSocket, topics: readonly string[]): void {
     for (const topic of topics) {
-      this.#subscribers.set(
-        topic,
-        (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket),
-      )
+      const subscribers = this.#subscribers.get(topic) ?? new Set<WebSocket>()
+      this.#subscribers.set(topic, subscribers.add(socket))
     }
   }
 }

@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { ADDRESS_AT } from '../../../protocol/mail/crypto/envelope.ts'
-import { encapsulated } from '../../../protocol/mail/crypto/initial-message.ts'
+import { ADDRESS_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
+import { encapsulateTo } from '../../../protocol/mail/crypto/initial-message.ts'
 import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { MAIL_REMEMBERED_OF_PEER_MAX } from '../../../protocol/mail/limits.ts'
@@ -61,7 +61,7 @@ it('a damaged first message yields a drop, without any new state', async () => {
   const { alice, bob } = await pairOf(suite)
   const envelope = await alice.writes(bob, 'hello')
   expect(await bob.opens(envelope.with(-1, ~envelope.at(-1)!))).toEqual(dropped('unopened'))
-  expect(await bob.opens(envelope.fill(0, ADDRESS_AT - 32, ADDRESS_AT))).toEqual(
+  expect(await bob.opens(envelope.fill(0, ADDRESS_OFFSET - 32, ADDRESS_OFFSET))).toEqual(
     dropped('not-for-us'),
   )
 })
@@ -91,7 +91,7 @@ it('an invalid ciphertext from the peer is dropped, and an invalid key in our ow
   bob.keeps({ ...record, sessions: [{ ...session, phase }] })
   expect(await alice.opens(await bob.writes(alice, 'invalid'), NOW)).toEqual(dropped('not-a-key'))
   const peerKey = new Uint8Array(SIZES.kemPublicKey)
-  await expect(encapsulated(suite, peerKey)).rejects.toThrow('invalid prekey')
+  await expect(encapsulateTo(suite, peerKey)).rejects.toThrow('invalid prekey')
   const damaged = { ...session, phase: { kind: 'receiving' as const, peerKey, before: 0 } }
   await expect(nextSendingKey(suite, damaged)).rejects.toThrow('invalid ratchet key')
 })

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   REFUSAL_STANDS_MS,
   REOPEN_BASE_MS,
@@ -42,6 +42,13 @@ it('backs off even if the mailbox is accepted in between', () => {
 
   refuse('main', 'superseded', nowMs + DAY_MS)
   expect(machine.wakeAtMs).toBe(nowMs + DAY_MS + REOPEN_BASE_MS)
+})
+
+it('starts with the shortest delay while the clock is young', () => {
+  const { machine, refuse } = createMachine()
+  refuse('main', 'not-allowed', 100)
+
+  expect(machine.wakeAtMs).toBe(100 + REOPEN_BASE_MS)
 })
 
 it('gives up when the device has been removed', () => {

@@ -1,5 +1,4 @@
-// Tests how two peers open, maintain and give up a direct connection. Each test covers one scenario
-// from protocol/core/webrtc/negotiation/README.md.
+// Tests how two peers open, maintain and give up a direct connection.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -7,8 +6,8 @@ import {
   ATTEMPT_TIMEOUT_MS,
   NegotiationMachine,
   RESTART_TIMEOUT_MS,
-  SIGNAL_RESEND_MS,
 } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import { SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/outgoing-signals.ts'
 import { seeded } from '../../link/simulation.ts'
 import { Pair } from './pair.ts'
 
