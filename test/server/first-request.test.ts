@@ -32,6 +32,16 @@ test('keeps a refusal', async () => {
   expect(answer).toEqual({ startsOffline: false })
 })
 
+test.each([
+  [401, 'signed-out'],
+  [403, { startsOffline: false }],
+  [302, { startsOffline: false }],
+  [200, { startsOffline: true }],
+])('goes by the status %i if the body never ends', async (status, expected) => {
+  const answer = await readLate(async () => new Response(new ReadableStream(), { status }))
+  expect(answer).toEqual(expected)
+})
+
 test('starts offline if the handler stays silent', async () => {
   expect(await readLate(() => new Promise(() => {}))).toEqual({ startsOffline: true })
 })

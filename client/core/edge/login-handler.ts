@@ -36,11 +36,11 @@ export function askHandler(
 const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
-  const answer = answers.get(response) ?? response.then(readAnswer)
+  const answer = answers.get(response) ?? readAnswer(response, signal)
   answers.set(response, answer)
 
   try {
-    return await orAborted(answer, signal)
+    return await answer.finally(() => cancel?.throwIfAborted())
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : handlerError(cause)
@@ -52,9 +52,13 @@ export function allowsOfflineStart(error: unknown): boolean {
   return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
 }
 
-async function readAnswer(response: Response): Promise<LoginAnswer> {
+async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Promise<LoginAnswer> {
+  // A refusal that has arrived counts even if its body is overdue, so it comes first in the race.
+  const response = await Promise.race([pending, orAborted(pending, signal)])
   const { ok, status } = response
-  const body: Partial<LoginGrant & LoginRefusal> | null = await response.json().catch(() => null)
+
+  const reading = orAborted(response.json(), signal).catch(() => null)
+  const body: Partial<LoginGrant & LoginRefusal> | null = await reading
 
   if (status === 204) {
     return 'done'
@@ -84,6 +88,7 @@ async function readAnswer(response: Response): Promise<LoginAnswer> {
   }
 
   if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
+    signal.throwIfAborted()
     throw new Error('its response is not that of `backend.authorize()`')
   }
 
