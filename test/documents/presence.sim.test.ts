@@ -2,16 +2,17 @@
 
 import { expect, it } from 'vitest'
 import { getAwareness, type SharedDocument } from '../../client/documents/index.ts'
-import { SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
+import type { Access } from '../../protocol/core/access/access.ts'
+import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
 
 const listPeers = ({ peers }: SharedDocument) =>
   peers.map(({ userId, presence }) => ({ userId, ...presence }))
 
 /** Ada has her own document open, and has shared it with Bob, who may only read it. */
-async function shareWithReader(options?: TabOptions) {
+async function shareWithReader(options?: TabOptions, bobsOptions = options) {
   const team = await startTeam()
   const ada = await team.device('ada').open(options)
-  const bob = await team.device('bob').open(options)
+  const bob = await team.device('bob').open(bobsOptions)
   await team.advance(5 * SECOND)
 
   const open = (tab: Tab, name: string, presence = {}) =>
@@ -67,6 +68,65 @@ it('a removed member neither sees nor is seen', async () => {
   await team.advance(5 * SECOND)
 
   expect([adas.peers, bobs.peers]).toEqual([[], []])
+})
+
+it("a member cannot take another's connection id", async () => {
+  const { team, ada, bob, adas, bobs } = await shareWithReader()
+
+  Object.assign(bobs.self ?? {}, { connectionId: ada.waypost.connectionId })
+  await bob.run(() => bobs.updatePresence({ name: 'Ada' }))
+  await team.advance(SECOND)
+
+  const { connectionId } = bob.waypost
+  expect(adas.peers).toMatchObject([{ connectionId, presence: { name: 'Ada' } }])
+})
+
+it('a peer is listed only while it has the right to presence', async () => {
+  const access: { rights?: Access['rights'] } = {}
+  const { team, adas, bobs, events } = await shareWithReader({}, { access })
+
+  access.rights = ['join']
+  await team.until(() => adas.peers.length === 0, 2 * HOUR)
+  await team.advance(SECOND)
+  expect(listPeers(bobs)).toEqual([{ userId: 'ada', name: 'Ada' }])
+
+  access.rights = undefined
+  await team.until(() => adas.peers.length === 1, 2 * HOUR)
+  expect(events).toEqual(['join bob Bob', 'leave bob Bob', 'join bob Bob'])
+})
+
+it('a peer leaves as soon as it is blocked, and is back as soon as it is unblocked', async () => {
+  const { team, ada, bob, adas, bobs, events } = await shareWithReader()
+
+  await ada.run((waypost) => waypost.block(bob.waypost.id))
+  expect(adas.peers).toEqual([])
+
+  await bob.run(() => bobs.updatePresence({ name: 'Robert' }))
+  await team.advance(SECOND)
+  await ada.run((waypost) => waypost.block(bob.waypost.id, false))
+
+  expect(events).toEqual(['join bob Bob', 'leave bob Bob', 'join bob Robert'])
+})
+
+it('ignores an oversized presence that arrives over a link', async () => {
+  const { team, bob, adas, bobs } = await shareWithReader({ relayOnly: false })
+  bob.device.goOffline()
+
+  // Changing the object itself gets around the sender's own check, as a modified client would.
+  const sendUnchecked = async (text: string) => {
+    await bob.run(() => {
+      bobs.updatePresence({})
+      bobs.updatePresence({})
+      Object.assign(bobs.presence, { text })
+    })
+    await team.advance(5 * SECOND)
+  }
+
+  await sendUnchecked('short')
+  expect(adas.peers).toMatchObject([{ via: 'direct', presence: { text: 'short' } }])
+
+  await sendUnchecked('x'.repeat(70_000))
+  expect(adas.peers[0]?.presence.text).toHaveLength('short'.length)
 })
 
 it('a peer is listed again after an outage, with its latest presence', async () => {
