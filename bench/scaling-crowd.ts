@@ -30,9 +30,9 @@ function deliveryOf(text: string) {
 
 async function addMember(): Promise<void> {
   const visitor = new Visitor()
-  const waypost = await visitor.connect(Number(port), { joinTimeoutMs: JOIN_MS_MAX })
+  const waypost = await visitor.connect(Number(port), {})
   const presence = { name: `Member ${members.length}` }
-  const joined = await visitor.does(() => waypost.join(room, { presence }))
+  const joined = await visitor.does(() => waypost.join(room, { presence, timeoutMs: JOIN_MS_MAX }))
   members.push(joined)
   joined.channel<string>('chat').on('message', (text) => {
     const delivery = deliveryOf(text)

@@ -189,15 +189,14 @@ async function timeMessage({ url, network }: Platform, roomName: string): Promis
   const options = {
     network,
     relayOnly: true,
-    joinTimeoutMs: REQUEST_TIMEOUT_MS,
     ...tokenOption(url, network),
   }
   await using alice = await connect(url.href, options)
   await using bob = await connect(url.href, options)
 
   // Alice joins last, so that her list of peers contains Bob.
-  await bob.join(roomName)
-  const room = await alice.join(roomName)
+  await bob.join(roomName, { timeoutMs: REQUEST_TIMEOUT_MS })
+  const room = await alice.join(roomName, { timeoutMs: REQUEST_TIMEOUT_MS })
 
   const startedAtMs = performance.now()
   await room.channel('hello').send('hello', { to: bob.id, timeoutMs: REQUEST_TIMEOUT_MS })

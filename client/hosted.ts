@@ -48,7 +48,6 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
     isPersistent: true,
     notDirect: 'no-webrtc' as const,
     iceServers: undefined,
-    joinTimeoutMs: undefined,
     traceparent: undefined,
     // The edge ignores the token of a local request. Having one makes the client enrol first.
     tokens: new Tokens(() => 'local'),

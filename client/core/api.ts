@@ -127,8 +127,6 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * const waypost = await connect('/edge', { identity: 'ada', features: [mail, calls] })
    */
   readonly features?: readonly Feature[]
-  /** The default `timeoutMs` of this client's `join` calls. Default: 30 seconds. */
-  readonly joinTimeoutMs?: number
   /**
    * Peers in different networks cannot see or reach each other. The default network is named
    * 'default'. Any other name must be listed in the edge's NETWORKS setting.
@@ -205,12 +203,9 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * user has agreed, and only once.
    *
    * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the
-   * edge refuses the previous one from then on. `note` is reserved for `replaceIdentity()`.
+   * edge refuses the previous one from then on.
    */
-  readonly replace?: {
-    readonly identity?: boolean
-    readonly note?: Uint8Array
-  }
+  readonly replace?: { readonly identity?: boolean }
   /**
    * Sends everything through the relay, so that peers do not learn this device's IP address.
    * Default: false.
@@ -252,8 +247,8 @@ export interface Waypost extends Closable {
    * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call
    * returns its own `Handle`.
    *
-   * The client rejoins by itself after a lost connection. Watch `room.state` to show that in your
-   * UI.
+   * The call waits for 30 seconds, or for `timeoutMs`. The client rejoins by itself after a lost
+   * connection. Watch `room.state` to show that in your UI.
    *
    * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`,
    * `room-full` or `edge-unreachable`.
@@ -277,8 +272,8 @@ export interface Waypost extends Closable {
     options?: ChannelOptions<DeclaredMessage<Name, Message>>,
   ): Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>
   /**
-   * Blocks a peer. It disappears from all of your rooms, and its messages are dropped. A persistent
-   * identity remembers its blocked peers.
+   * Blocks a peer. It disappears from your rooms and documents, and its messages are dropped. A
+   * persistent identity remembers its blocked peers.
    *
    * @example
    * await waypost.block(peer.id)
@@ -762,8 +757,12 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
   /**
    * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
    * so do not trust it.
+   *
+   * Each field is optional, because a room also lists those who can read it but show no presence:
+   * a peer without the right `presence`, a program that has set none, or a peer whose presence has
+   * not arrived within ten seconds. Your server has none either.
    */
-  readonly presence: Presence
+  readonly presence: Partial<Presence>
   /**
    * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
    * time.

@@ -20,8 +20,6 @@ const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts')
 
 export interface ClientOptions {
   readonly network: string
-  /** The default timeout for joining a room. */
-  readonly joinTimeoutMs: number | undefined
   /**
    * The reason why direct connections are disabled, if the platform or the application does not
    * allow them.

@@ -249,7 +249,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     }
 
     // The first script may have begun this join already, but never with a password.
-    const { suite, identity, earlyJoins, joinTimeoutMs } = this.parts
+    const { suite, identity, earlyJoins } = this.parts
     const earlyJoin = earlyJoins?.take(name)
     if (password !== undefined) {
       earlyJoin?.abandon()
@@ -271,7 +271,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     room.view = view
     room.start(ongoingJoin?.hello)
 
-    await room.wait(signal, timeoutMs ?? joinTimeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
+    await room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
       void handle.close()
       throw error
     })

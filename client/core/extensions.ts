@@ -38,6 +38,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * of rooms and topics.
    */
   isImpostor?(userId: string, id: string): boolean
+  /** Called when the application has blocked or unblocked a peer. */
+  blockedPeersChanged?(): void
   /** Throws if nothing may be sent to this recipient, because its user's key has changed. */
   checkKey?(to: To | undefined): void
   /** Returns the user for whom this key is pinned, without asking the edge. */

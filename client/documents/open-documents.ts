@@ -8,7 +8,6 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
@@ -20,7 +19,14 @@ import {
   oncePer,
   wallClockMs,
 } from '../core/index.ts'
-import { type Changes, getEdges, getExtensions, getRooms, REAL_TIME } from '../core/internals.ts'
+import {
+  type Changes,
+  extendCore,
+  getEdges,
+  getExtensions,
+  getRooms,
+  REAL_TIME,
+} from '../core/internals.ts'
 import { FOLDERS, MARK } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
@@ -45,10 +51,9 @@ function openLogSocket(
   const socket = edge.createSocket({
     path,
     scope,
-    subprotocols: (pass) => [
-      SUBPROTOCOL,
+    subprotocols: (_pass, forJoin) => [
+      ...forJoin,
       READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
-      PASS_SUBPROTOCOL_PREFIX + pass,
     ],
     received: (bytes) => {
       const frame = parseDocumentFrame(bytes)
@@ -148,6 +153,14 @@ export class OpenDocuments {
       for (const { links } of this.#open.values()) {
         links?.roomMembersChanged()
       }
+    })
+
+    extendCore(host, {
+      blockedPeersChanged: () => {
+        for (const { replica } of this.#open.values()) {
+          replica.presenceSync.refilter()
+        }
+      },
     })
 
     host.onClose(() => this.#closeAll())

@@ -240,7 +240,7 @@ export class PeerSync {
     const state = await this.#findKeys(epoch)?.open(presenceUse(sender.id), sealed)
     const isMember = this.#findRole(peer) !== undefined && this.#receivers.includes(peer)
     if (state !== undefined && isMember && hasRight(peer, 'presence')) {
-      this.#options.presence.receive(peer.name, sender, state)
+      this.#options.presence.receive(peer.name, { ...sender, connectionId: peer.name }, state)
     }
   }
 

@@ -1,14 +1,21 @@
 // Sends a document's presence, and works out who has sent the states that arrive.
 //
-// The edge names the peer and the user behind each socket, as it does in a room. A link proves its
-// peer's id by itself. The sender's id is also part of a state's encryption, so the edge cannot
-// pass off one member's state as another's.
+// The edge names the peer, the tab and the user behind each socket, as it does in a room. A link
+// proves its peer's id by itself. The sender's id is also part of a state's encryption, so the edge
+// cannot pass off one member's state as another's.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { DOCUMENT_MEMBERS_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import type { Sender } from '../../protocol/documents/frames.ts'
+import {
+  DOCUMENT_MEMBERS_MAX,
+  LIVE_BYTES_MAX,
+  LIVE_PERIOD_MS,
+} from '../../protocol/documents/limits.ts'
 import type { Contact } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
-import type { DocumentPresence, Route } from './presence.ts'
+import type { DocumentPresence, ReceivedPresence, Route } from './presence.ts'
 import { throttle } from './throttle.ts'
 
 export interface PresencePorts {
@@ -30,7 +37,9 @@ export class PresenceSync {
   readonly #ports: PresencePorts
   readonly #send: (own: OwnState) => void
   readonly #stopListening: () => void
-  readonly #senders = new Map<number, Contact>()
+  readonly #senders = new Map<number, Sender>()
+  /** Includes the hidden peers, so that one that is unblocked can be shown at once. */
+  readonly #received = new Map<Route, ReceivedPresence>()
   /** What the edge last said about each peer id. It names a linked peer's user during an outage. */
   readonly #lastContacts = new BoundedMap<string, Contact>(DOCUMENT_MEMBERS_MAX)
 
@@ -43,33 +52,53 @@ export class PresenceSync {
   }
 
   /** The edge has told us how it introduces this client to the others. */
-  welcomed(contact: Contact): void {
+  welcomed({ id, userId, claims }: Sender): void {
     const { self } = this.#presence
-    if (self?.id === contact.id) {
-      this.#presence.identify({ ...self, claims: undefined, ...contact }) // This announces it too.
+    if (self?.id === id) {
+      // This announces our presence too.
+      this.#presence.identify({ ...self, userId: userId ?? self.userId, claims })
     } else {
       this.announce()
     }
   }
 
-  introduced(address: number, sender: Contact): void {
+  introduced(address: number, sender: Sender): void {
     this.#senders.set(address, sender)
     this.#lastContacts.set(sender.id, sender)
   }
 
-  senderAt(address: number): Contact | undefined {
+  senderAt(address: number): Sender | undefined {
     return this.#senders.get(address)
   }
 
   /** Throws a WireError if the state is malformed. */
-  receive(route: Route, sender: Contact, state: Uint8Array): void {
-    const isLinkWithoutUser = typeof route === 'string' && sender.userId === undefined
-    const contact = isLinkWithoutUser ? (this.#lastContacts.get(sender.id) ?? sender) : sender
+  receive(route: Route, from: Sender, state: Uint8Array): void {
+    if (state.length === 0) {
+      this.#forget(route)
+      return
+    }
 
-    if (this.#ports.isHidden(contact)) {
+    const isLinkWithoutUser = typeof route === 'string' && from.userId === undefined
+    const contact = isLinkWithoutUser ? this.#lastContacts.get(from.id) : undefined
+    const sender = { ...from, ...contact, connectionId: from.connectionId }
+
+    const received = { sender, state, presence: parsePresence(state) }
+    this.#received.set(route, received)
+    this.#showOrHide(route, received)
+  }
+
+  /** Call this when the answers of `isHidden` may have changed. */
+  refilter(): void {
+    for (const [route, received] of this.#received) {
+      this.#showOrHide(route, received)
+    }
+  }
+
+  #showOrHide(route: Route, received: ReceivedPresence): void {
+    if (this.#ports.isHidden(received.sender)) {
       this.#presence.removeRoute(route)
     } else {
-      this.#presence.receive(route, contact, state)
+      this.#presence.receive(route, received)
     }
   }
 
@@ -78,6 +107,11 @@ export class PresenceSync {
       this.#senders.delete(route)
     }
 
+    this.#forget(route)
+  }
+
+  #forget(route: Route): void {
+    this.#received.delete(route)
     this.#presence.removeRoute(route)
   }
 
@@ -91,6 +125,7 @@ export class PresenceSync {
   close(): void {
     const { self } = this.#presence
     this.#stopListening()
+    this.#received.clear()
     this.#presence.close()
 
     if (self !== undefined) {
@@ -104,4 +139,19 @@ export class PresenceSync {
       this.#send({ senderId: self.id, state })
     }
   }
+}
+
+function parsePresence(state: Uint8Array): ReceivedPresence['presence'] {
+  // The edge enforces this limit too, but a link would carry far more.
+  if (state.length > LIVE_BYTES_MAX) {
+    throw new WireError('bad-value')
+  }
+
+  const [presence] = decodeCbor(state)
+  const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
+  if (!isPlainObject) {
+    throw new WireError('bad-value')
+  }
+
+  return presence as ReceivedPresence['presence']
 }

@@ -5,12 +5,12 @@
 // sent it, so a member can change no presence but its own. There are no timers: a peer is listed
 // until its last route closes.
 
-import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { DOCUMENT_PRESENCE_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import type { Sender } from '../../protocol/documents/frames.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
-  type Contact,
   type DeclaredPresence,
   Listeners,
   type Peer,
@@ -25,6 +25,13 @@ export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 export type Route = number | string
 
 type Presence = Partial<DeclaredPresence>
+
+export interface ReceivedPresence {
+  readonly sender: Sender
+  readonly presence: Presence
+  /** The presence as it was encoded. */
+  readonly state: Uint8Array
+}
 
 interface ListedPeer {
   readonly key: string
@@ -57,9 +64,9 @@ export class DocumentPresence {
     return this.#peers
   }
 
-  /** Our state, as others pass it to `receive()`. An empty state means that its sender has left. */
+  /** Our state, as we send it to the others. An empty state means that its sender has left. */
   get state(): Uint8Array {
-    return this.#self ? encodeCbor([this.#self.connectionId, this.#own], 'presence') : NO_BYTES
+    return this.#self ? encodeCbor([this.#own], 'presence') : NO_BYTES
   }
 
   identify(self: Omit<RoomSelf<Presence>, 'presence'>): void {
@@ -73,23 +80,16 @@ export class DocumentPresence {
     this.events.emit('presence', this.#own)
   }
 
-  /** Throws a WireError if the state is malformed. */
-  receive(route: Route, sender: Contact, state: Uint8Array): void {
-    if (state.length === 0) {
-      this.removeRoute(route)
-      return
-    }
+  receive(route: Route, { sender, state, presence }: ReceivedPresence): void {
+    const key = `${sender.id} ${sender.connectionId}`
 
-    const { connectionId, presence } = parseState(state)
-    const key = `${sender.id} ${connectionId}`
-
-    // One route carries one peer, so a member cannot fill the list by inventing tabs.
+    // One route carries one peer, even if the edge names another sender for it.
     if (this.#byRoute.get(route)?.key !== key) {
       this.removeRoute(route)
     }
 
     const via = typeof route === 'number' ? 'relay' : 'direct'
-    const peer: Peer<Presence> = { ...sender, connectionId, state: 'connected', via, presence }
+    const peer: Peer<Presence> = { ...sender, state: 'connected', via, presence }
     const known = this.#byKey.get(key)
     const listed = known ?? { key, routes: new Set(), peer, state }
     listed.routes.add(route)
@@ -131,21 +131,6 @@ export class DocumentPresence {
     this.#peers = undefined
     this.events.emit(event, peer)
   }
-}
-
-function parseState(state: Uint8Array): Pick<Peer<Presence>, 'connectionId' | 'presence'> {
-  // The edge enforces this limit too, but a link would carry far more.
-  if (state.length > LIVE_BYTES_MAX) {
-    throw new WireError('bad-value')
-  }
-
-  const [connectionId, presence] = decodeCbor(state)
-  const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
-  if (typeof connectionId !== 'string' || !isPlainObject) {
-    throw new WireError('bad-value')
-  }
-
-  return { connectionId, presence: presence as Presence }
 }
 
 function hasSameDetails(one: Peer<Presence>, other: Peer<Presence>): boolean {

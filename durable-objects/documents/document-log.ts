@@ -101,6 +101,11 @@ function baseCost({ kind }: DocumentFrame): number {
   }
 }
 
+/** What a socket keeps while the object hibernates. */
+interface StoredRecord extends SocketRecord {
+  readonly connectionId: string
+}
+
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
@@ -109,9 +114,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
-    restore: (record, socket) => this.#connect(socket, record as SocketRecord),
+    restore: (record, socket) => this.#connect(socket, record as StoredRecord),
     onClose: (_, client) => this.#server.remove(client),
-    onAccessChanged: (client) => this.#server.reviewRole(client),
+    onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
@@ -175,7 +180,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
     }
 
     const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
-    const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
+    const record = {
+      id: bytesIn(DOCUMENT_HEADERS.id),
+      address: randomU32(Math.random),
+      connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
+    }
     this.#isOpenEdge = upgrade.lease === undefined
     sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
 
@@ -245,13 +254,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
-  #connect(socket: WebSocket, record: SocketRecord): LogClient {
+  #connect(socket: WebSocket, record: StoredRecord): LogClient {
     const payer = () => this.sockets.tagsOf(socket).payer
     const client: LogClient = {
       record,
       payer,
       peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
-      sender: () => this.#describeSender(socket),
+      sender: () => this.#describeSender(socket, record),
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount, options) => {
@@ -270,12 +279,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /** Only the lease for a room's document has claims, because claims apply to a room. */
-  #describeSender(socket: WebSocket): Sender {
+  #describeSender(socket: WebSocket, { connectionId }: StoredRecord): Sender {
     const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
     const lease = this.sockets.leaseOf(socket)
     const { userId = lease?.grant?.userId, claims } = JSON.parse(lease?.user || '{}')
 
-    return { id: peerIdText(peer), userId, claims }
+    return { id: peerIdText(peer), connectionId, userId, claims }
   }
 
   async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {

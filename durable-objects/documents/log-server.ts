@@ -217,14 +217,24 @@ export class LogServer {
     )
   }
 
-  /** Call this when a client's rights have changed. */
-  reviewRole(client: LogClient): void {
-    this.#introduced.delete(client)
-
+  /** Call this when a client's rights or claims have changed. */
+  reviewAccess(client: LogClient): void {
     const slot = this.#findMember(client)
     if (slot !== undefined && hasWrongRole(client, slot)) {
       this.#deny(client, 'wrong-role')
+      return
     }
+
+    if (!client.record.isPresent) {
+      return
+    }
+
+    if (lacksRight(client, 'presence')) {
+      this.#endPresence(client)
+    }
+
+    // The socket joins anew, so that it still gets live frames, and is shown with its new access.
+    this.#beginPresence(client)
   }
 
   async #handleRequest(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
@@ -522,10 +532,10 @@ export class LogServer {
 
   /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
   #beginPresence(client: LogClient): void {
-    const others = [...this.clients].filter(({ record }) => record.isPresent).length
     client.record.isPresent = true
     this.#introduced.clear()
 
+    const others = [...this.clients].filter(({ record }) => record.isPresent).length - 1
     client.send(documentFrame('joined', others, encodeSender(client.sender())))
     this.#broadcast(documentFrame('joined', others), client)
   }

@@ -16,8 +16,13 @@ export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
  * Headers in which the Worker passes the first frame and the validated id to the object. The object
  * cannot take the id from the URL, because a URL can encode the same id in several ways.
+ * `connectionId` is the one that the client has proved.
  */
-export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-document' } as const
+export const DOCUMENT_HEADERS = {
+  read: 'x-waypost-read',
+  id: 'x-waypost-document',
+  connectionId: 'x-waypost-connection',
+} as const
 
 const TYPES = {
   // Client to edge. Each comment gives the frame's number field, followed by its payload.
@@ -83,9 +88,10 @@ export function documentFrame(
 
 export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
 
-/** Who is behind a socket: the peer that its pass proves, and the user that its token names. */
+/** Who is behind a socket: the peer and tab that it has proved, and the user in its token. */
 export interface Sender {
   readonly id: string
+  readonly connectionId: string
   readonly userId?: string | undefined
   readonly claims?: Claims | undefined
 }
@@ -100,7 +106,8 @@ export function parseSender(bytes: Uint8Array): Sender | undefined {
 
   const sender = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
   const hasValidUser = sender?.userId === undefined || typeof sender.userId === 'string'
-  return typeof sender?.id === 'string' && hasValidUser ? sender : undefined
+  const hasIds = typeof sender?.id === 'string' && typeof sender.connectionId === 'string'
+  return hasIds && hasValidUser ? sender : undefined
 }
 
 export const RELAYED_PRESENCE = t.record({

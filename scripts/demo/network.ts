@@ -131,7 +131,7 @@ export class Network {
   /** Connects a client that is closed when the demo stops. */
   async connect(label: Omit<TourPeer, 'id'>, options: NodeOptions = {}): Promise<Waypost> {
     const directory = join(this.#folder, 'identities')
-    const waypost = await connect(this.url, { directory, joinTimeoutMs: DEADLINE_MS, ...options })
+    const waypost = await connect(this.url, { directory, ...options })
     this.#clients.push(waypost)
     this.names.push({ id: waypost.id, ...label })
 

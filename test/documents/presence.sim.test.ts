@@ -108,27 +108,6 @@ it('a peer leaves as soon as it is blocked, and is back as soon as it is unblock
   expect(events).toEqual(['join bob Bob', 'leave bob Bob', 'join bob Robert'])
 })
 
-it('ignores an oversized presence that arrives over a link', async () => {
-  const { team, bob, adas, bobs } = await shareWithReader({ relayOnly: false })
-  bob.device.goOffline()
-
-  // Changing the object itself gets around the sender's own check, as a modified client would.
-  const sendUnchecked = async (text: string) => {
-    await bob.run(() => {
-      bobs.updatePresence({})
-      bobs.updatePresence({})
-      Object.assign(bobs.presence, { text })
-    })
-    await team.advance(5 * SECOND)
-  }
-
-  await sendUnchecked('short')
-  expect(adas.peers).toMatchObject([{ via: 'direct', presence: { text: 'short' } }])
-
-  await sendUnchecked('x'.repeat(70_000))
-  expect(adas.peers[0]?.presence.text).toHaveLength('short'.length)
-})
-
 it('a peer is listed again after an outage, with its latest presence', async () => {
   const { team, bob, adas, bobs } = await shareWithReader()
 

@@ -182,7 +182,7 @@ it('changes the role when the token does, without a rotation', async () => {
     room.roles.set('bob', role)
 
     for (const client of document.edge.server.clients) {
-      document.edge.server.reviewRole(client)
+      document.edge.server.reviewAccess(client)
     }
 
     await document.pass(10_000)

@@ -21,6 +21,7 @@ import { SimulatedDocument } from './simulation/document.ts'
 import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
 
 const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
+const tabOf = ({ tabs }: SimulatedDevice) => [...tabs][0] as SimulatedTab
 const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
 const close = (...devices: SimulatedDevice[]) => {
   for (const device of devices) {
@@ -338,13 +339,37 @@ it("the edge cannot pass off one member's presence as another's", async () => {
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
   const socket = [...edge.server.clients].at(-1) as LogClient
-  socket.sender = () => ({ id: 'carol' })
+  socket.sender = () => ({ id: 'carol', connectionId: 'tab' })
   edge.hibernate()
 
   replicaOf(bob).presence.update({ name: 'Bob' })
   await document.pass(1_000)
 
   expect(replicaOf(owner).presence.peers).toMatchObject([{ id: 'bob' }])
+})
+
+it('refuses an oversized presence that arrives over a link', async () => {
+  const document = await create()
+  const { edge, owner } = document
+  const bob = await document.admit('bob', 'write')
+  edge.unreachable.add('bob')
+  edge.cut('bob')
+  link(document, [tabOf(owner), tabOf(bob)])
+  await document.pass(1_000)
+
+  // This gets around the sender's own check, as a modified client would.
+  const sendUnchecked = async (text: string) => {
+    Object.assign(replicaOf(bob).presence.own, { text })
+    replicaOf(bob).presenceSync.announce()
+    await document.pass(1_000)
+  }
+
+  await sendUnchecked('x'.repeat(60_000))
+  await sendUnchecked('x'.repeat(70_000))
+
+  const { peers } = replicaOf(owner).presence
+  expect(peers).toMatchObject([{ id: 'bob', via: 'direct' }])
+  expect(peers[0]?.presence.text).toHaveLength(60_000)
 })
 
 it('a document at its size limit requests a checkpoint, and then accepts the waiting edits', async () => {
@@ -393,7 +418,6 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   const document = await create()
   const { edge, owner } = document
   const [bob, eve] = [await document.admit('bob', 'write'), await document.admit('eve', 'write')]
-  const tabOf = ({ tabs }: SimulatedDevice) => [...tabs][0] as SimulatedTab
   await document.settle([bob])
 
   for (const { name } of [bob, eve]) {

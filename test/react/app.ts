@@ -35,10 +35,13 @@ export let rerender: (key: string, mode?: 'visible' | 'hidden') => void
 
 /** Mounts the app in StrictMode, which mounts each component twice. */
 export function mount({ edge, room, name }: AppOptions): void {
-  const waypost = connect(edge, { joinTimeoutMs: 3_000 })
+  const waypost = connect(edge)
 
   function Cursors() {
-    const [joined, { state, error }] = useRoom<Cursor>(waypost, room, { presence: { name } })
+    const [joined, { state, error }] = useRoom<Cursor>(waypost, room, {
+      presence: { name },
+      timeoutMs: 3_000,
+    })
     const [presence, update] = usePresence(joined)
     const peers = usePeers(joined)
     const [heard, setHeard] = useState<readonly string[]>([])

@@ -116,7 +116,8 @@ it('lets a user who has only a login replace the identity, and then refuses the 
 
   const stolen = { access: issuedAgo(MINUTE) }
   const note = Uint8Array.of(1, 2, 3)
-  const ada = await open('ada', 'new laptop', { version: 2, replace: { identity: true, note } })
+  const replace = { identity: true, note }
+  const ada = await open('ada', 'new laptop', { version: 2, replace })
 
   // Bob's lookup is still cached, so only the room can reveal the change.
   await joinLobby(ada)

@@ -8,8 +8,11 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { SESSION_BYTES } from '../../protocol/core/wire/join-request.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
@@ -151,6 +154,14 @@ async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string |
   return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
 }
 
+/** Derives the connection id from the tab's secret, as a room does, so that nobody can copy it. */
+async function deriveConnectionId(c: EdgeContext): Promise<string> {
+  const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
+  const secret = join?.session ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
+
+  return toBase64url(await sessionOf(hash, c.get('pass').subject, secret))
+}
+
 async function openLog(c: EdgeContext): Promise<Response> {
   const offered = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
   const read = offered
@@ -162,6 +173,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
 
   const headers = {
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
+    [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
   }
 

@@ -28,7 +28,6 @@ export async function* runChecks(platform: Platform): AsyncGenerator<Finding> {
     network: platform.network,
     notDirect: 'relay-only',
     iceServers: undefined,
-    joinTimeoutMs: undefined,
     traceparent: undefined,
   })
   const edges = new Edges([platform.url], parts)

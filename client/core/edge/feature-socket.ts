@@ -31,10 +31,10 @@ export interface FeatureSocketOptions {
   /** If set, the socket needs the token of a shared document. See `DOCUMENT_SCOPE`. */
   readonly scope?: string | undefined
   /**
-   * Returns the subprotocols for a connection attempt. By default, they are the same as for joining
-   * a room.
+   * Returns the subprotocols for a connection attempt. The default is `forJoin`, which are those
+   * for joining a room.
    */
-  subprotocols?(pass: string): string[]
+  subprotocols?(pass: string, forJoin: string[]): string[]
   /** If the subprotocols carry credentials of the feature, the same ones as headers. */
   readonly leaseHeaders?: Record<string, string>
   /**
@@ -85,7 +85,7 @@ export class FeatureSocket {
 
   /** Without `edge`, the socket follows the edge in use. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
-    const { path, room, scope, subprotocols = (pass) => joinOffer(edges, pass) } = options
+    const { path, room, scope, subprotocols = (_pass, forJoin) => forJoin } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
     const socket = new EdgeSocket({
       edges,
@@ -111,7 +111,7 @@ export class FeatureSocket {
       },
       connect: (number, pass) => {
         this.#pingsAtMs = []
-        socket.open(number, subprotocols(pass))
+        socket.open(number, subprotocols(pass, joinOffer(edges, pass)))
       },
       wantPass: () => options.passWanted?.(),
       interrupted: () => {

@@ -1,7 +1,7 @@
 // The client's user and the replacement of its identity. The feature `users` manages both.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { ClientEvents, ConnectOptions, Waypost } from '../api.ts'
+import type { ClientEvents, Waypost } from '../api.ts'
 import { clientOf } from '../client.ts'
 import { redeemVoucher } from '../edge/pass-request.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
@@ -10,13 +10,19 @@ import type { FeatureHost, OwnIdentity } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
 import { toOwnIdentity } from './own-identity.ts'
 
+interface ReplaceRequest {
+  readonly identity?: boolean
+  /** What `replaceIdentity()` leaves at the edge for the user's other devices. */
+  readonly note?: Uint8Array
+}
+
 export interface Account {
   /** True if the application has passed `token` or `auth` to `connect()`. */
   readonly hasToken: boolean
   /** Set if the application has passed `auth` to `connect()`. */
   readonly login: Login | undefined
   /** The option `replace` of `connect()`. */
-  readonly replace: ConnectOptions['replace']
+  readonly replace: ReplaceRequest | undefined
   /**
    * Gets a pass in exchange for a voucher. Rejects with `not-allowed` if the edge refuses the
    * voucher.
@@ -39,7 +45,7 @@ export interface IdentityReplacement {
   /** Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
   /** Connects a second client with the identity that is about to replace this one. */
-  connectAs(next: OpenIdentity, replace: ConnectOptions['replace']): Promise<Waypost>
+  connectAs(next: OpenIdentity, replace: ReplaceRequest | undefined): Promise<Waypost>
 }
 
 export function getAccount(host: FeatureHost): Account {

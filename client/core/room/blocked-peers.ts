@@ -3,6 +3,7 @@
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { ClientParts } from '../client-parts.ts'
+import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
@@ -12,6 +13,7 @@ export const BLOCKED = 'blocked/'
 interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
+  readonly features: ClientFeatures | undefined
   readonly views: ReadonlyMap<string, RoomView>
 }
 
@@ -29,11 +31,11 @@ export async function block(
 }
 
 /**
- * Hides the endpoints of a peer from all rooms, or shows them again. A blocked peer gets no direct
- * connection.
+ * Hides the endpoints of a peer from all rooms and documents, or shows them again. A blocked peer
+ * gets no direct connection.
  */
 export function setBlocked(
-  { links, views }: BlockingClient,
+  { links, views, features }: BlockingClient,
   peer: string,
   isBlocked: boolean,
 ): void {
@@ -56,4 +58,6 @@ export function setBlocked(
   for (const view of views.values()) {
     view.refilter()
   }
+
+  features?.extensions.blockedPeersChanged?.()
 }

@@ -19,8 +19,8 @@ export interface Claims {
  * presence appears. `join()` then needs an initial value for each required field. A room of another
  * kind can have its own type, as in `join<Player>('game', { presence })`.
  *
- * Types do not check what arrives. A peer can send anything, and the presence is empty if the peer
- * is your server, lacks the right to have one, or has not sent it in time.
+ * In `peer.presence` every field is optional, because a peer may show no presence. Types do not
+ * check what arrives, so a dishonest peer can send anything.
  *
  * @example
  * declare module 'waypost' {

@@ -41,15 +41,6 @@ describe('connect', () => {
       TypeError,
       /connect: iceServers/,
     ],
-    ['a string as the timeout', EDGE, { joinTimeoutMs: '5' }, TypeError, /connect: joinTimeoutMs/],
-    ['a timeout of zero', EDGE, { joinTimeoutMs: 0 }, RangeError, /connect: joinTimeoutMs/],
-    [
-      'an infinite timeout',
-      EDGE,
-      { joinTimeoutMs: Number.POSITIVE_INFINITY },
-      RangeError,
-      /connect: joinTimeoutMs/,
-    ],
     ['a signal that is not an AbortSignal', EDGE, { signal: {} }, TypeError, /connect: signal/],
     [
       'a number as the identity',

@@ -156,7 +156,7 @@ export class SimulatedEdge {
 
     const client: LogClient = {
       record: { id: this.#id, address: ++this.#addresses },
-      sender: () => ({ id: device }),
+      sender: () => ({ id: device, connectionId: String(client.record.address) }),
       denied: () => this.deniedTo(device),
       send: (frame) => down(() => deliver(this.#maybeCorrupt(frame), received)),
       save: () => {},

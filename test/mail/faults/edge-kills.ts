@@ -282,7 +282,7 @@ async function arrive(
   for (let from = 0; from < clients; from += AT_ONCE) {
     const some = Array.from({ length: Math.min(AT_ONCE, clients - from) }, async (_, i) => {
       const identity = `person-${from + i}`
-      const waypost = await connect(edges, { identity, directory, joinTimeoutMs: 300_000 })
+      const waypost = await connect(edges, { identity, directory })
       const heard = new Map<string, number>()
       waypost.channel('chat').on('message', (what, { from }) => {
         const name = `${from.id} ${what}`

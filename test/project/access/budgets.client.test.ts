@@ -48,8 +48,8 @@ async function healthOf(edge: TestEdge, headers = {}) {
 }
 
 /** Joins repeatedly, because on a slow machine a call can time out before the edge has answered. */
-function joinErrorOf(waypost: Waypost) {
-  return expect.poll(() => waypost.join('lobby').catch((error: unknown) => error))
+function joinErrorOf(waypost: Waypost, timeoutMs: number) {
+  return expect.poll(() => waypost.join('lobby', { timeoutMs }).catch((error: unknown) => error))
 }
 
 /** Repeats the attacks in turn, until the edge has refused all of them. */
@@ -304,8 +304,8 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await edge.setLimits({ objectRequests: 0 })
   await edge.replaceIsolates()
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*requests/)
-  const visitor = await openClient(edge.url, { joinTimeoutMs: 1_500 })
-  await joinErrorOf(visitor).toMatchObject({
+  const visitor = await openClient(edge.url)
+  await joinErrorOf(visitor, 1_500).toMatchObject({
     code: 'quota',
     message: expect.stringContaining('Free plan'),
   })
@@ -315,8 +315,8 @@ it("reports the Free plan's limit on Worker requests as the cause of a failure",
   await using edge = await startCloudEdge({ cloud: FAST })
   await edge.setLimits({ workerRequests: 0 })
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*Worker requests/)
-  const waypost = await openClient(edge.url, { joinTimeoutMs: 3_000 })
-  await joinErrorOf(waypost).toMatchObject({ code: 'quota' })
+  const waypost = await openClient(edge.url)
+  await joinErrorOf(waypost, 3_000).toMatchObject({ code: 'quota' })
   await edge.setLimits({ workerRequests: 1_000 })
   await waypost.join('lobby', { timeoutMs: 30_000 })
 })

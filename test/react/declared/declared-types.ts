@@ -30,7 +30,7 @@ export async function presence(waypost: Waypost, connecting: Connecting): Promis
   const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
   expectTypeOf(room).toEqualTypeOf<Room<Presence>>()
   expectTypeOf(room.self.presence.name).toBeString()
-  room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Presence>())
+  room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Presence>>())
   room.updatePresence({ cursor: { x: 1, y: 2 } })
 
   type Arguments = Parameters<typeof waypost.join<Presence>>
@@ -43,7 +43,7 @@ export async function presence(waypost: Waypost, connecting: Connecting): Promis
 export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
   const game = await waypost.join<{ score: number }>('game', { presence: { score: 0 } })
   game.channel('chat').on('message', (_, { from }) => {
-    expectTypeOf(from.presence).toEqualTypeOf<{ score: number }>()
+    expectTypeOf(from.presence).toEqualTypeOf<{ score?: number }>()
   })
 
   await waypost.join<object>('without presence')
@@ -52,7 +52,7 @@ export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
 export async function channels(waypost: Waypost, room: Room, peer: Peer): Promise<void> {
   room.channel('chat').on('message', (text, { from }) => {
     expectTypeOf(text).toBeString()
-    expectTypeOf(from.presence.name).toBeString()
+    expectTypeOf(from.presence.name).toEqualTypeOf<string | undefined>()
   })
 
   const sum = room.channel('sum')
@@ -80,13 +80,13 @@ export function library(room: Room<object>): void {
 
 export function useHooks(waypost: Waypost): void {
   const [room] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
-  expectTypeOf(usePeers(room, (peer) => peer.presence.name)).toEqualTypeOf<string[]>()
+  expectTypeOf(usePeers(room, (peer) => peer.presence.name)).toEqualTypeOf<(string | undefined)[]>()
   expectTypeOf(useSelf(room)?.presence).toEqualTypeOf<Presence | undefined>()
 
   const [chat] = useChannel(room, 'chat')
   useListener(chat, 'message', (text, { from }) => {
     expectTypeOf(text).toBeString()
-    expectTypeOf(from.presence.name).toBeString()
+    expectTypeOf(from.presence.name).toEqualTypeOf<string | undefined>()
   })
 
   const [mail] = useChannel(waypost, 'sum')
