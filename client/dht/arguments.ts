@@ -1,5 +1,5 @@
-// Validates the arguments that an application passes to the DHT. `what` is the name of the method,
-// which the error messages begin with.
+// Validates the arguments that an application passes to the DHT. Error messages begin with
+// `method`, the name of the method that was called.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import {
@@ -13,36 +13,37 @@ import { toTtlSeconds } from './content.ts'
 
 /** Returns the TTL rounded up to whole seconds. The default is the maximum for this kind. */
 export function parseTtl(
-  what: string,
+  method: string,
   ttlMs: number | undefined,
   kind: keyof typeof DHT_TTL_SECONDS_MAX,
 ): number {
   const maxMs = DHT_TTL_SECONDS_MAX[kind] * 1_000
-  checkDuration(`${what}: ttlMs`, ttlMs, maxMs)
+  checkDuration(`${method}: ttlMs`, ttlMs, maxMs)
 
   if (ttlMs !== undefined && ttlMs < DHT_TTL_SECONDS_MIN * 1_000) {
-    throw new RangeError(`${what}: ttlMs must be at least ${DHT_TTL_SECONDS_MIN * 1_000}`)
+    throw new RangeError(`${method}: ttlMs must be at least ${DHT_TTL_SECONDS_MIN * 1_000}`)
   }
 
   return toTtlSeconds(kind, ttlMs ?? maxMs) * 1_000
 }
 
-export function parseThorough(what: string, { thorough = false }: FindOptions): boolean {
+export function parseThorough(method: string, { thorough = false }: FindOptions): boolean {
   if (typeof thorough !== 'boolean') {
-    throw new TypeError(`${what}: thorough must be a boolean`)
+    throw new TypeError(`${method}: thorough must be a boolean`)
   }
 
   return thorough
 }
 
-export function nameToSalt(what: string, name: unknown): Uint8Array {
+/** Encodes a name as the salt that is hashed into its DHT key. */
+export function nameToSalt(method: string, name: unknown): Uint8Array {
   if (typeof name !== 'string') {
-    throw new TypeError(`${what}: the name must be a string`)
+    throw new TypeError(`${method}: the name must be a string`)
   }
 
   const salt = utf8(name)
   if (salt.length === 0 || salt.length > DHT_SALT_BYTES_MAX || !name.isWellFormed()) {
-    throw new RangeError(`${what}: the name must be 1 to ${DHT_SALT_BYTES_MAX} bytes of text`)
+    throw new RangeError(`${method}: the name must be 1 to ${DHT_SALT_BYTES_MAX} bytes of text`)
   }
 
   return salt
@@ -71,7 +72,7 @@ export function toBytes(data: unknown): Uint8Array {
  * aborting the transfer.
  */
 export function wrapProgressCallback(
-  what: string,
+  method: string,
   onProgress: unknown,
 ): (progress: ContentProgress) => void {
   if (onProgress === undefined) {
@@ -79,15 +80,17 @@ export function wrapProgressCallback(
   }
 
   if (typeof onProgress !== 'function') {
-    throw new TypeError(`${what}: onProgress must be a function`)
+    throw new TypeError(`${method}: onProgress must be a function`)
   }
 
   return (progress) => {
+    // Empty content is complete at once. While the size is unknown, the fraction is 0.
     const fraction = progress.total === 0 ? 1 : progress.bytes / (progress.total ?? Infinity)
 
     try {
       onProgress(fraction, progress)
     } catch (error) {
+      // Rethrow outside the transfer, where the error is reported as an uncaught exception.
       queueMicrotask(() => {
         throw error
       })

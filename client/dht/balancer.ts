@@ -39,9 +39,11 @@ const ATTEMPT_TIMEOUT_MS = 10_000
 interface BalancerSetup {
   readonly host: FeatureHost
   readonly dht: DhtCalls
+  /** The room's members and the state of their connections. */
   readonly access: ApplicationRoom
   readonly capability: string
   readonly strategy: BalancerStrategy
+  /** Aborted when the balancer closes. */
   readonly closed: AbortSignal
 }
 
@@ -49,10 +51,11 @@ export class RoomBalancer {
   readonly #setup: BalancerSetup
   readonly #machine: LoadBalancer
   /** The announced region of each peer with the capability. */
-  #capable = new Map<string, string>()
+  #regionByCapablePeer = new Map<string, string>()
   #ownRegion: Region | undefined
   #refreshing: Promise<void> | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
+  /** True if someone has joined the room since the last refresh began. */
   #hasNewMembers = false
 
   constructor(setup: BalancerSetup) {
@@ -77,6 +80,7 @@ export class RoomBalancer {
     this.#hasNewMembers = true
   }
 
+  /** Looks up which members have the capability. Concurrent calls share one lookup. */
   refresh(): Promise<void> {
     this.#refreshing ??= this.#findCapable().finally(() => {
       this.#refreshing = undefined
@@ -110,16 +114,17 @@ export class RoomBalancer {
     const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
     const request = { key: key ?? '', isIdempotent: idempotent, tried: new Set<string>() }
 
-    return within('request', { timeoutMs, signal, closed }, async (ended) => {
+    return within('request', { timeoutMs, signal, closed }, async (requestSignal) => {
       await this.#refreshIfStale()
 
       const channel = room.channel<unknown>(capability)
       const send = (to: PeerId) =>
-        channel.request(message, { to, timeoutMs: attemptMs, signal: ended })
-      return this.#tryPeers({ ...request, region: this.#ownRegion }, send, ended)
+        channel.request(message, { to, timeoutMs: attemptMs, signal: requestSignal })
+      return this.#tryPeers({ ...request, region: this.#ownRegion }, send, requestSignal)
     })
   }
 
+  /** Sends the request to one peer after another, until one answers or it may not be repeated. */
   async #tryPeers(
     request: BalancedRequest,
     send: (to: PeerId) => Promise<unknown>,
@@ -140,6 +145,7 @@ export class RoomBalancer {
         attempt.end('answered', nowMs())
         return reply
       } catch (error) {
+        // If the request was aborted or timed out as a whole, that is the real cause.
         const mayRepeat = attempt.end(classifyFailure(signal.reason ?? error), nowMs())
         if (!mayRepeat) {
           throw error
@@ -166,30 +172,30 @@ export class RoomBalancer {
   }
 
   async #findCapable(): Promise<void> {
-    const { host, dht, access, capability, closed: signal } = this.#setup
+    const { host, dht, access, capability, closed } = this.#setup
     this.#hasNewMembers = false
 
     const members = [...new Set(access.members.map(({ id }) => id))]
     const announced =
       members.length > LOOKUPS_MAX
-        ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal })
+        ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal: closed })
         : await Promise.all(members.map((peer) => this.#findAnnouncement(peer)))
 
     const edgeInfo = await host.edge.info()
     this.#ownRegion = parseRegion(edgeInfo?.region)
 
-    this.#capable = new Map()
+    this.#regionByCapablePeer = new Map()
     for (const about of announced) {
       if (about?.capabilities.includes(capability)) {
-        this.#capable.set(about.peer, about.region)
+        this.#regionByCapablePeer.set(about.peer, about.region)
       }
     }
   }
 
   async #findAnnouncement(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
-    const { dht, closed: signal } = this.#setup
+    const { dht, closed } = this.#setup
     try {
-      const announcement = await dht.findPeer(peer, { signal })
+      const announcement = await dht.findPeer(peer, { signal: closed })
       return { ...announcement, peer }
     } catch (error) {
       const { code } = error as WaypostError
@@ -208,7 +214,7 @@ export class RoomBalancer {
 
     for (const member of access.members) {
       const { id } = member
-      const region = this.#capable.get(id)
+      const region = this.#regionByCapablePeer.get(id)
       if (region !== undefined) {
         candidates.set(id, {
           id,
@@ -226,6 +232,7 @@ function parseRegion(name = ''): Region | undefined {
   return isRegion(name) ? name : undefined
 }
 
+/** Says what an error implies about the peer, and about whether its listener may have run. */
 function classifyFailure(error: unknown): AttemptOutcome {
   if (!(error instanceof WaypostError)) {
     return 'cancelled'

@@ -7,6 +7,7 @@ import {
   createWantReader,
   encodeBlockHead,
   encodeMissing,
+  isFrameProblem,
 } from '../../protocol/dht/block-exchange/frames.ts'
 import type { DhtDrop } from '../../protocol/dht/types.ts'
 import type { WaypostStream } from '../core/index.ts'
@@ -22,12 +23,13 @@ export const STREAMS_MAX = 64
 
 interface StreamState {
   readonly peer: PeerId
+  /** True while every request on the stream has been answered. */
   isIdle: boolean
 }
 
 export class BlockServer {
-  readonly #find: (name: BlockName) => Promise<Uint8Array | undefined>
-  readonly #dropped: (reason: DhtDrop) => void
+  readonly #findBlock: (name: BlockName) => Promise<Uint8Array | undefined>
+  readonly #reportDrop: (reason: DhtDrop) => void
   /** Open streams, ordered from least to most recently used. */
   readonly #streams = new Map<WaypostStream, StreamState>()
 
@@ -35,15 +37,15 @@ export class BlockServer {
     find: (name: BlockName) => Promise<Uint8Array | undefined>,
     dropped: (reason: DhtDrop) => void,
   ) {
-    this.#find = find
-    this.#dropped = dropped
+    this.#findBlock = find
+    this.#reportDrop = dropped
   }
 
   /** Answers the requests on a new stream, or resets the stream if it exceeds a limit. */
-  take(stream: WaypostStream): void {
+  accept(stream: WaypostStream): void {
     const streamsOfPeer = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer)
-    if (streamsOfPeer.length >= STREAMS_PER_PEER_MAX || !this.#makeRoom()) {
-      this.#dropped('rate-limited')
+    if (streamsOfPeer.length >= STREAMS_PER_PEER_MAX || !this.#freeStreamSlot()) {
+      this.#reportDrop('rate-limited')
       return stream.reset()
     }
 
@@ -58,7 +60,7 @@ export class BlockServer {
    * Makes room for a new stream, resetting the least recently used idle one if necessary. Returns
    * false if all streams are busy.
    */
-  #makeRoom(): boolean {
+  #freeStreamSlot(): boolean {
     if (this.#streams.size < STREAMS_MAX) {
       return true
     }
@@ -76,6 +78,7 @@ export class BlockServer {
     return false
   }
 
+  /** Answers the peer's requests in order, until the peer closes the stream. */
   async #serve(stream: WaypostStream, state: StreamState): Promise<void> {
     const reader = stream.readable.getReader()
     const writer = stream.writable.getWriter()
@@ -89,14 +92,14 @@ export class BlockServer {
       }
 
       const frames = readWants(value)
-      if (typeof frames === 'string') {
-        this.#dropped(frames)
+      if (isFrameProblem(frames)) {
+        this.#reportDrop(frames)
         throw new TypeError(`malformed frame: ${frames}`)
       }
 
       state.isIdle = false
       for (const name of frames) {
-        const bytes = await this.#find(name)
+        const bytes = await this.#findBlock(name)
         await this.#answer(writer, bytes)
       }
       state.isIdle = true

@@ -56,10 +56,12 @@ interface ListedBlock {
 
 export interface StoredContent {
   readonly root: ContentAddress
+  /** When the content expires, in milliseconds since 1970. */
   readonly untilMs: number
   readonly blocks: readonly ListedBlock[]
 }
 
+/** The values to write in one commit, by storage key. Undefined deletes the key. */
 type Changes = Map<string, Uint8Array | undefined>
 
 export class BlockStore {
@@ -116,6 +118,7 @@ export class BlockStore {
         return this.#extendLifetime(known, Math.max(known.untilMs, untilMs))
       }
 
+      // A block may occur twice in one file, or may already be stored for other content.
       const distinct = new Map(tree.blocks.map((block) => [blockId(block.address.block), block]))
       const newBlocks = new Map([...distinct].filter(([id]) => !this.#referenceCounts.has(id)))
       this.#checkCapacity([...newBlocks.values()])
@@ -128,15 +131,15 @@ export class BlockStore {
 
       // The manifest is written first and marked as incomplete, so that the blocks of an
       // interrupted write can be found and deleted.
-      await this.#storage.commit(new Map([this.#manifestEntry(content, false)]))
+      await this.#storage.commit(new Map([this.#manifestEntry(content, { isComplete: false })]))
       this.#addToIndex(content)
 
       try {
         await this.#writeBlocks(newBlocks, signal)
-        await this.#storage.commit(new Map([this.#manifestEntry(content, true)]))
+        await this.#storage.commit(new Map([this.#manifestEntry(content, { isComplete: true })]))
       } catch (error) {
         // Leftovers are deleted when the store next opens.
-        await this.#forget(content).catch(() => {})
+        await this.#deleteContent(content).catch(() => {})
         throw error
       }
     })
@@ -146,11 +149,12 @@ export class BlockStore {
     return this.#withLock(async () => {
       const content = this.#contents.get(root.cid.toString())
       if (content !== undefined) {
-        await this.#forget(content)
+        await this.#deleteContent(content)
       }
     })
   }
 
+  /** Writes the blocks in commits of about `COMMIT_BYTES` each. */
   async #writeBlocks(newBlocks: ReadonlyMap<string, Block>, signal: AbortSignal): Promise<void> {
     let changes: Changes = new Map()
     let bytes = 0
@@ -173,16 +177,18 @@ export class BlockStore {
   }
 
   async #extendLifetime(content: StoredContent, untilMs: number): Promise<void> {
-    const longer = { ...content, untilMs }
-    await this.#storage.commit(new Map([this.#manifestEntry(longer, true)]))
-    this.#contents.set(content.root.cid.toString(), longer)
+    const extended = { ...content, untilMs }
+    await this.#storage.commit(new Map([this.#manifestEntry(extended, { isComplete: true })]))
+    this.#contents.set(content.root.cid.toString(), extended)
   }
 
-  async #forget(content: StoredContent): Promise<void> {
+  /** Deletes the manifest and the blocks that no other content uses, and then updates the index. */
+  async #deleteContent(content: StoredContent): Promise<void> {
     const changes: Changes = new Map([[contentKey(content.root.cid.toString()), undefined]])
     for (const { name } of content.blocks) {
       const id = blockId(name)
-      if (this.#referenceCounts.get(id) === 1) {
+      const isLastReference = this.#referenceCounts.get(id) === 1
+      if (isLastReference) {
         changes.set(blockKey(id), undefined)
       }
     }
@@ -250,6 +256,7 @@ export class BlockStore {
         continue
       }
 
+      // Obsolete content is indexed too, so that deleting it spares the blocks that it shares.
       this.#addToIndex(manifest.content)
 
       if (!manifest.isComplete || manifest.content.untilMs <= this.#nowMs()) {
@@ -258,11 +265,14 @@ export class BlockStore {
     }
 
     for (const content of obsolete) {
-      await this.#forget(content)
+      await this.#deleteContent(content)
     }
   }
 
-  #manifestEntry(content: StoredContent, isComplete: boolean): [string, Uint8Array] {
+  #manifestEntry(
+    content: StoredContent,
+    { isComplete }: { isComplete: boolean },
+  ): [string, Uint8Array] {
     return [contentKey(content.root.cid.toString()), encodeManifest(content, isComplete)]
   }
 }

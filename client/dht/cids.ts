@@ -8,6 +8,7 @@ import { type BlockName, isHashCode } from '../../protocol/dht/block-exchange/fr
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
 
+/** The codecs of a block of plain bytes, and of an inner node of a UnixFS file. */
 export const RAW = 0x55
 export const DAG_PB = 0x70
 
@@ -22,11 +23,11 @@ export interface ContentAddress {
  * Parses a CID. Throws a TypeError or RangeError if the value is not a CID, or if its hash is
  * neither SHA-256 nor BLAKE3.
  */
-export function parseContentAddress(what: string, value: unknown): ContentAddress {
-  const cid = parseCid(what, value)
+export function parseContentAddress(method: string, value: unknown): ContentAddress {
+  const cid = parseCid(method, value)
   const address = toContentAddress(cid)
   if (address === undefined) {
-    throw new RangeError(`${what}: the CID's hash must be SHA-256 or BLAKE3, of 32 bytes`)
+    throw new RangeError(`${method}: the CID's hash must be SHA-256 or BLAKE3, of 32 bytes`)
   }
 
   return address
@@ -46,9 +47,9 @@ export function createCid(codec: number, digest: Uint8Array, code: HashCode = SH
   return CID.createV1(codec, create(code, digest))
 }
 
-function parseCid(what: string, value: unknown): CID {
+function parseCid(method: string, value: unknown): CID {
   if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) {
-    throw new TypeError(`${what}: a CID must be a string or a CID object`)
+    throw new TypeError(`${method}: a CID must be a string or a CID object`)
   }
 
   try {
@@ -61,11 +62,11 @@ function parseCid(what: string, value: unknown): CID {
   }
 
   const shown = typeof value === 'string' ? JSON.stringify(value) : 'an object'
-  throw new RangeError(`${what}: not a CID: ${shown}`)
+  throw new RangeError(`${method}: not a CID: ${shown}`)
 }
 
 /** The error for a block that matches its hash, but is not a part of a file that we can read. */
-export function unreadableBlockError(what: string, cause?: unknown): WaypostError {
+export function unreadableBlockError(problem: string, cause?: unknown): WaypostError {
   const hint = 'The DHT reads only raw blocks and UnixFS files.'
-  return new WaypostError('unsupported', `a block of this CID is ${what}`, { cause, hint })
+  return new WaypostError('unsupported', `a block of this CID is ${problem}`, { cause, hint })
 }

@@ -30,6 +30,7 @@ const CONTENT_BLOCKS_MAX = 16 * 1_024
  */
 const EXCHANGE_WANTS_MAX = 32
 
+/** Supplies the blocks of a tree (which IPFS calls a DAG), and is told of the progress. */
 export interface DagSource {
   /** Resolves to the verified block. */
   readonly block: (address: ContentAddress) => Promise<Uint8Array>
@@ -41,6 +42,7 @@ export interface DagSource {
   readonly received: (block: Block) => void
 }
 
+/** A block, and the range of the content that it covers together with its descendants. */
 interface FilePart {
   readonly address: ContentAddress
   readonly offset: number
@@ -89,7 +91,7 @@ class DagReader {
   /** Reads all remaining parts, several at a time. */
   readRemaining(signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
-      let reading = 0
+      let readsInFlight = 0
       let hasFailed = false
       const fail = (error: unknown) => {
         hasFailed = true
@@ -101,20 +103,20 @@ class DagReader {
           return fail(signal.reason)
         }
 
-        while (!hasFailed && reading < EXCHANGE_WANTS_MAX) {
+        while (!hasFailed && readsInFlight < EXCHANGE_WANTS_MAX) {
           const part = this.#parts.pop()
           if (part === undefined) {
             break
           }
 
-          reading++
+          readsInFlight++
           this.readPart(part).then(() => {
-            reading--
+            readsInFlight--
             readMore()
           }, fail)
         }
 
-        if (reading === 0) {
+        if (readsInFlight === 0) {
           resolve()
         }
       }
@@ -136,17 +138,19 @@ class DagReader {
       throw unreadableBlockError('nested too deeply')
     }
 
+    // Identical chunks of a file, such as runs of zeros, are the same block. Fetch it only once.
     const isLeaf = address.codec === RAW
     const earlier = this.#leaves.get(blockId(address.block))
     if (isLeaf && earlier !== undefined && earlier.bytes === bytes) {
       this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.bytes)
-      return this.#progress(earlier.bytes)
+      return this.#reportProgress(earlier.bytes)
     }
 
     const block = await this.#source.block(address)
     const node = isLeaf ? toLeafNode(block) : this.#source.readNode(block)
 
-    if (bytes === undefined) {
+    const isRoot = bytes === undefined
+    if (isRoot) {
       this.#allocate(node.bytes)
     } else if (node.bytes !== bytes) {
       throw unreadableBlockError('not the size that its parent declares')
@@ -161,7 +165,7 @@ class DagReader {
     this.#source.received({ address, bytes: blockBytes })
 
     this.#queueChildren(node, offset + node.data.length, depth + 1)
-    this.#progress(node.data.length)
+    this.#reportProgress(node.data.length)
   }
 
   #allocate(bytes: number): void {
@@ -184,7 +188,7 @@ class DagReader {
     this.#parts.push(...parts.reverse())
   }
 
-  #progress(bytes: number): void {
+  #reportProgress(bytes: number): void {
     this.#bytesRead += bytes
     if (bytes > 0) {
       this.#source.progressed(this.#bytesRead, this.content.length)

@@ -21,6 +21,9 @@ const PUBLISH_TRIES_MAX = 3
 
 export interface NewName {
   readonly kind: SignedKind
+  /**
+   * Tells one peer's names apart. It is empty for an announcement, of which a peer has only one.
+   */
   readonly salt: Uint8Array
   readonly value: Uint8Array
   readonly ttlMs: number
@@ -43,13 +46,14 @@ export class Names {
   /** Publications of the same key run one at a time. */
   readonly #queues = new Map<string, SerialQueue>()
 
-  constructor(host: DhtHost, identity: Identity, queries: DhtQueries, seen: SequenceStore) {
+  constructor(host: DhtHost, identity: Identity, queries: DhtQueries, sequences: SequenceStore) {
     this.#host = host
     this.#identity = identity
     this.#queries = queries
-    this.#sequences = seen
+    this.#sequences = sequences
   }
 
+  /** An announcement is stored under its peer's id, and a name under the hash of id and salt. */
   deriveKey(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
     return kind === 'name' ? nameKey(this.#host.suite.hash, peer, salt) : Promise.resolve(peer)
   }
@@ -70,21 +74,22 @@ export class Names {
     }
   }
 
+  /** Signs and stores the next version, and tries again if another device got there first. */
   async #publish(name: NewName, key: Key, signal: AbortSignal): Promise<PublishedRecord> {
     signal.throwIfAborted()
 
     // If this device has never published the name, another device with the same identity may have.
-    let last = await this.#sequences.sequence('own', key)
-    if (last === undefined) {
+    let lastSequence = await this.#sequences.sequence('own', key)
+    if (lastSequence === undefined) {
       const existing = await this.#findRecord(key, name.kind, signal)
-      last = existing?.record.sequence ?? 0n
+      lastSequence = existing?.record.sequence ?? 0n
     }
 
     for (let attempt = 1; ; attempt++) {
-      const sequence: bigint = last + 1n
+      const sequence: bigint = lastSequence + 1n
 
       // Persist the sequence number before using it, so that it is never reused even after a crash.
-      await this.#sequences.note('own', key, sequence)
+      await this.#sequences.remember('own', key, sequence)
 
       const { ttlMs, ...fields } = name
       const terms = {
@@ -109,7 +114,7 @@ export class Names {
       }
 
       const newerSequence: bigint = newer?.record.sequence ?? sequence
-      last = newerSequence > sequence ? newerSequence : sequence
+      lastSequence = newerSequence > sequence ? newerSequence : sequence
     }
   }
 
@@ -134,21 +139,27 @@ export class Names {
       this.#host.report.dropped('stale')
     }
 
-    const seen = await this.#sequences.sequence('seen', key)
-    if (seen !== undefined && seen > record.sequence) {
+    // Sequence numbers outlive the session, but records do not. If an earlier session saw a newer
+    // version, we have nothing better to return, and refuse the rollback.
+    const highestSeen = await this.#sequences.sequence('seen', key)
+    if (highestSeen !== undefined && highestSeen > record.sequence) {
       this.#host.report.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', {
         cause: 'stale',
       })
     }
 
-    await this.#sequences.note('seen', key, record.sequence)
+    await this.#sequences.remember('seen', key, record.sequence)
 
     const value = readSigned(record.bytes)?.value as Uint8Array
     const expiresAt = record === found.record ? found.expiresAtMs : expiryOf(record)
     return { value, sequence: record.sequence, expiresAt }
   }
 
+  /**
+   * Looks up a record. If the edge is unreachable and the mesh finds nothing, a name falls back to
+   * its last version in memory.
+   */
   async #findRecord(
     key: Key,
     kind: SignedKind,
@@ -175,4 +186,8 @@ export class Names {
       `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
     )
   }
+}
+
+export function toPublished({ sequence, expiresAt }: Published): Published {
+  return { sequence, expiresAt }
 }

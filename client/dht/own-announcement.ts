@@ -19,13 +19,14 @@ export function encodeOwnAnnouncement(
 ): Uint8Array<ArrayBuffer> {
   const bytes = encodeAnnouncement(fields)
 
+  // The application's fields come first. The node id and then the edges get the remaining space.
   let bytesLeft = DHT_ANNOUNCEMENT_BYTES_MAX - bytes.length
-  const tryReserve = (bytesMore: number) => {
-    if (bytesMore > bytesLeft) {
+  const tryReserve = (size: number) => {
+    if (size > bytesLeft) {
       return false
     }
 
-    bytesLeft -= bytesMore
+    bytesLeft -= size
     return true
   }
 

@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
@@ -22,12 +22,24 @@ import {
 } from '../../protocol/dht/types.ts'
 import type { EdgeAccess, FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
+import {
+  awaitBestVerdict,
+  chooseVerdict,
+  EXPIRED_HINT,
+  isEmpty,
+  isTemporary,
+  NOTHING,
+  toRefusedVerdict,
+  UNREACHABLE,
+  unwrapVerdict,
+  type Verdict,
+} from './verdicts.ts'
 
 /**
  * Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and
  * the maximum number of attempts.
  */
-const DHT_WAIT_MS_MAX = 5_000
+const RETRY_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
  * Records above this size are written to the mesh only when the edge is unavailable. Names and
@@ -35,11 +47,9 @@ const DHT_TRIES_MAX = 3
  * cost more than a megabyte.
  */
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
-/**
- * After the mesh finds a record, the lookup waits this long for the edge, which may have a newer
- * version.
- */
-const EDGE_GRACE_MS = 1_000
+
+const THOROUGH = true
+const NOT_THOROUGH = false
 
 /** The client never sends `closest`, which only the edge's HTTP API offers. */
 export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
@@ -65,24 +75,8 @@ export interface FoundRecord {
   readonly expiresAtMs: number
 }
 
-/**
- * The outcome of verifying one source's answer. For any outcome other than `found`, the other
- * source's answer may be used instead.
- */
-type Verdict<Value> =
-  | { readonly kind: 'found'; readonly value: Value }
-  | { readonly kind: 'nothing' }
-  | { readonly kind: 'refused' | 'invalid' | 'unreachable'; readonly error: unknown }
-
+/** Verifies an answer that is neither empty nor a refusal. */
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
-
-/** Refusals that are worth retrying. */
-const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
-
-const EXPIRED_HINT =
-  'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
-
-const NOTHING = { kind: 'nothing' } as const
 
 export interface DhtHost extends Pick<FeatureHost, 'suite'> {
   readonly edge: Pick<EdgeAccess, 'clock'>
@@ -113,13 +107,13 @@ export class DhtQueries {
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') {
-        return this.#unexpected()
+        return this.#dropUnexpected()
       }
 
       const dateMs = this.#host.edge.clock.dateMs()
       const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
       if (typeof record === 'string') {
-        return this.#invalid(record)
+        return this.#dropInvalid(record)
       }
 
       const expiresAtMs = Math.min(answer.expiresAtMs, recordExpiresAtMs(record))
@@ -168,13 +162,17 @@ export class DhtQueries {
     return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
   }
 
+  /**
+   * A provider is valid if it signed the head that it refers to, and its Merkle path shows that
+   * this head covers the key.
+   */
   async #checkProviders(
     answer: DhtAnswer,
     key: Key,
     limit: number,
   ): Promise<Verdict<readonly Provider[]>> {
     if (answer.kind !== 'providers') {
-      return this.#unexpected()
+      return this.#dropUnexpected()
     }
 
     const nowMs = this.#host.edge.clock.dateMs()
@@ -191,9 +189,9 @@ export class DhtQueries {
       const { peer, index, path, expiresAtMs } = entry
       const head = heads[entry.head] ?? 'malformed'
       if (typeof head === 'string') {
-        failure = this.#invalid(head)
+        failure = this.#dropInvalid(head)
       } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
-        failure = this.#invalid('wrong-key')
+        failure = this.#dropInvalid('wrong-key')
       } else {
         const id = peerIdText(peer)
         const expiresAt = Math.min(expiresAtMs, expiryOf(head))
@@ -221,18 +219,22 @@ export class DhtQueries {
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
-      answer.kind === 'stored' ? { kind: 'found', value: answer.expiresAtMs } : this.#unexpected()
+      answer.kind === 'stored'
+        ? { kind: 'found', value: answer.expiresAtMs }
+        : this.#dropUnexpected()
 
     const edge = this.#verify(this.#queryEdge(request, signal), check)
-    const writeToMesh = () => this.#verify(this.#queryMesh(request, signal, edge, false), check)
+    const writeToMesh = () =>
+      this.#verify(this.#queryMesh(request, signal, edge, NOT_THOROUGH), check)
 
     const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
     const eagerWrite = isSmall ? writeToMesh() : undefined
 
     const verdict = await edge
-    const isFinal =
+    // Success and permanent refusals settle the write. Otherwise the mesh may still store it.
+    const isPermanentRefusal =
       verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
-    if (verdict.kind === 'found' || isFinal) {
+    if (verdict.kind === 'found' || isPermanentRefusal) {
       return verdict
     }
 
@@ -249,7 +251,7 @@ export class DhtQueries {
         return answer
       }
 
-      if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) {
+      if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > RETRY_WAIT_MS_MAX) {
         return answer
       }
 
@@ -274,9 +276,10 @@ export class DhtQueries {
 
     const { kind } = await edge
     const hasEdgeFailed = kind === 'unreachable' || kind === 'refused'
-    return hasEdgeFailed ? this.#mesh.query(request, signal, true) : answer
+    return hasEdgeFailed ? this.#mesh.query(request, signal, THOROUGH) : answer
   }
 
+  /** Turns a source's answer into a verdict. It never rejects. */
   async #verify<Value>(
     pending: Promise<DhtAnswer | undefined>,
     check: Check<Value>,
@@ -316,7 +319,7 @@ export class DhtQueries {
     }
   }
 
-  #unexpected(): Verdict<never> {
+  #dropUnexpected(): Verdict<never> {
     this.#host.report.dropped('unexpected')
     return {
       kind: 'invalid',
@@ -324,7 +327,7 @@ export class DhtQueries {
     }
   }
 
-  #invalid(why: DhtRefusal): Verdict<never> {
+  #dropInvalid(why: DhtRefusal): Verdict<never> {
     this.#host.report.dropped(toDropReason(why))
 
     const options = why === 'expired' ? { cause: why, hint: EXPIRED_HINT } : { cause: why }
@@ -333,87 +336,6 @@ export class DhtQueries {
       error: new WaypostError('unverified', `the answer failed verification: ${why}`, options),
     }
   }
-}
-
-const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
-
-/**
- * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
- * one more second to answer.
- */
-async function awaitBestVerdict<Value>(
-  edge: Promise<Verdict<Value>>,
-  mesh: Promise<Verdict<Value>>,
-): Promise<Verdict<Value>> {
-  const slowEdge = mesh.then(async (verdict) => {
-    if (verdict.kind !== 'found') {
-      return edge
-    }
-
-    await withDeadline(edge, EDGE_GRACE_MS, () => {})
-    return verdict
-  })
-
-  const first = await Promise.race([edge, slowEdge])
-  return first.kind === 'found' ? first : chooseVerdict(first, await mesh)
-}
-
-/** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
-function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
-  if (mesh.kind === 'found') {
-    return mesh
-  }
-
-  return edge.kind === 'unreachable' && mesh.kind !== 'unreachable' ? mesh : edge
-}
-
-/** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
-function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined {
-  if (verdict.kind === 'found') {
-    return verdict.value
-  }
-
-  if (verdict.kind === 'nothing') {
-    return undefined
-  }
-
-  throw (
-    verdict.error ??
-    new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
-  )
-}
-
-function isEmpty(answer: DhtAnswer): boolean {
-  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
-}
-
-function isTemporary(reason: unknown): boolean {
-  return TEMPORARY_REFUSALS.includes(reason as DhtRefusal)
-}
-
-function toRefusedVerdict({
-  reason,
-  retryAfterMs,
-}: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
-  const options: { cause: DhtRefusal; retryAfterMs?: number; hint?: string } = { cause: reason }
-  if (retryAfterMs > 0) {
-    options.retryAfterMs = retryAfterMs
-  }
-
-  if (reason === 'expired') {
-    options.hint = EXPIRED_HINT
-  }
-
-  const message = `the DHT refused the request: ${reason}`
-  return { kind: 'refused', error: new WaypostError(toErrorCode(reason), message, options) }
-}
-
-function toErrorCode(reason: DhtRefusal): WaypostError['code'] {
-  if (reason === 'quota' || reason === 'rate-limited') {
-    return reason
-  }
-
-  return isTemporary(reason) ? 'edge-unreachable' : 'not-allowed'
 }
 
 function toDropReason(why: DhtRefusal): DhtDrop {

@@ -32,6 +32,7 @@ export class Republisher {
     clock.onSet(() => this.#resetAlarm())
   }
 
+  /** Schedules a renewal, replacing any earlier one with the same name. */
   set(name: string, atMs: number, publish: () => Promise<number | undefined>): void {
     this.#renewals.set(name, { atMs, publish })
     this.#resetAlarm()
@@ -48,9 +49,8 @@ export class Republisher {
 
     const atMs = Math.min(...[...this.#renewals.values()].map((renewal) => renewal.atMs))
     const inMs = atMs - this.#clock.dateMs()
-    this.#alarm = Number.isFinite(inMs)
-      ? setAlarm(nowMs() + inMs, () => void this.#renewDue())
-      : undefined
+    const hasRenewals = Number.isFinite(inMs) // The minimum of an empty list is Infinity.
+    this.#alarm = hasRenewals ? setAlarm(nowMs() + inMs, () => void this.#renewDue()) : undefined
   }
 
   async #renewDue(): Promise<void> {
@@ -59,6 +59,8 @@ export class Republisher {
         continue
       }
 
+      // Schedule the retry first. It stands if the renewal fails, and stops an alarm that fires
+      // meanwhile from starting the same renewal again.
       renewal.atMs = this.#clock.dateMs() + RETRY_MS
 
       const nextMs = await renewal.publish().catch((error) => {

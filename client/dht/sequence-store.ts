@@ -31,12 +31,13 @@ const SEEN_RECORDS_MAX = 64
 const PAGE = t.prefixed(1, t.list(t.record({ key: t.bytes(KEY_BYTES), sequence: bigU64 })))
 
 type Page = Map<string, { readonly key: Uint8Array; readonly sequence: bigint }>
+/** `own` is for records that this identity published, and `seen` for those that it looked up. */
 export type SequenceOrigin = 'own' | 'seen'
 
 export class SequenceStore {
   readonly #storage: Storage
   readonly #pages = new Map<string, Promise<Page>>()
-  readonly #records = new BoundedMap<string, Verified<SignedRecord>>(SEEN_RECORDS_MAX)
+  readonly #recentRecords = new BoundedMap<string, Verified<SignedRecord>>(SEEN_RECORDS_MAX)
   readonly #saving = new SerialQueue()
 
   constructor(storage: Storage) {
@@ -44,7 +45,7 @@ export class SequenceStore {
   }
 
   async sequence(origin: SequenceOrigin, key: Uint8Array): Promise<bigint | undefined> {
-    const page = await this.#page(origin, key)
+    const page = await this.#loadPage(origin, key)
     return page.get(toBase64url(key))?.sequence
   }
 
@@ -52,8 +53,8 @@ export class SequenceStore {
    * Records a sequence number, and resolves once it is stored. A number lower than the known one is
    * ignored.
    */
-  async note(origin: SequenceOrigin, key: Uint8Array, sequence: bigint): Promise<void> {
-    const page = await this.#page(origin, key)
+  async remember(origin: SequenceOrigin, key: Uint8Array, sequence: bigint): Promise<void> {
+    const page = await this.#loadPage(origin, key)
     const name = toBase64url(key)
     const known = page.get(name)
     const isNewer = known === undefined || sequence > known.sequence
@@ -69,7 +70,7 @@ export class SequenceStore {
 
   /** Returns the last record seen under this key, unless it has expired. */
   last(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
-    const known = this.#records.get(toBase64url(key))
+    const known = this.#recentRecords.get(toBase64url(key))
     return known !== undefined && expiryOf(known) > nowMs ? known : undefined
   }
 
@@ -77,21 +78,22 @@ export class SequenceStore {
   newest(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
     const known = this.last(record.key, nowMs)
     const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
-    this.#records.set(toBase64url(record.key), newest)
+    this.#recentRecords.set(toBase64url(record.key), newest)
 
     return newest
   }
 
-  #page(origin: SequenceOrigin, key: Uint8Array): Promise<Page> {
+  /** Reads a page only once. A failed read is not cached. */
+  #loadPage(origin: SequenceOrigin, key: Uint8Array): Promise<Page> {
     const pageKey = storageKey(origin, key)
-    const page = this.#pages.get(pageKey) ?? this.#read(pageKey)
+    const page = this.#pages.get(pageKey) ?? this.#readPage(pageKey)
     this.#pages.set(pageKey, page)
     page.catch(() => this.#pages.delete(pageKey))
 
     return page
   }
 
-  async #read(pageKey: string): Promise<Page> {
+  async #readPage(pageKey: string): Promise<Page> {
     const bytes = await this.#storage.get(pageKey)
     const page: Page = new BoundedMap(SEQUENCES_PER_PAGE_MAX)
 
@@ -111,7 +113,7 @@ export class SequenceStore {
    */
   async #save(pageKey: string, page: Page): Promise<void> {
     await withLock(this.#storage, pageKey, async () => {
-      const storedPage = await this.#read(pageKey)
+      const storedPage = await this.#readPage(pageKey)
       for (const [name, stored] of storedPage) {
         const known = page.get(name)
         const fitsAsNew = known === undefined && page.size < SEQUENCES_PER_PAGE_MAX

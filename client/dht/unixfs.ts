@@ -48,6 +48,14 @@ export interface FileTree {
   readonly blocks: readonly Block[]
 }
 
+/** A finished subtree, as its parent will link to it. */
+interface Branch {
+  readonly address: ContentAddress
+  readonly contentBytes: number
+  /** Total size of the subtree, including its inner nodes. */
+  readonly treeBytes: number
+}
+
 /**
  * Splits bytes into blocks. Calls `progressed` with the number of bytes processed. The leaf blocks
  * are views into `bytes`, not copies.
@@ -78,29 +86,23 @@ export async function buildTree(
     progressed(end)
   }
 
+  // Group each level under a level of inner nodes, until only the root is left.
   while (level.length > 1) {
-    const above: Branch[] = []
+    const parents: Branch[] = []
     for (let start = 0; start < level.length; start += NODE_LINKS) {
       const children = level.slice(start, start + NODE_LINKS)
       const { address, treeBytes } = await addBlock(DAG_PB, encodeInnerNode(children))
-      above.push({
+      parents.push({
         address,
         contentBytes: sum(children.map(({ contentBytes }) => contentBytes)),
         treeBytes: treeBytes + sum(children.map((child) => child.treeBytes)),
       })
     }
 
-    level = above
+    level = parents
   }
 
   return { root: (level[0] as Branch).address, blocks }
-}
-
-interface Branch {
-  readonly address: ContentAddress
-  readonly contentBytes: number
-  /** Total size of the subtree, including its inner nodes. */
-  readonly treeBytes: number
 }
 
 function encodeInnerNode(children: readonly Branch[]): Uint8Array {
@@ -115,6 +117,7 @@ function sum(numbers: readonly number[]): number {
 
 export interface Child {
   readonly address: ContentAddress
+  /** The length of the content under this child. */
   readonly bytes: number
 }
 
@@ -122,6 +125,7 @@ export interface Child {
 export interface ReadNode {
   readonly data: Uint8Array
   readonly children: readonly Child[]
+  /** The length of the node's whole content, including that of its children. */
   readonly bytes: number
 }
 

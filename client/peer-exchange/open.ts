@@ -1,5 +1,5 @@
-// The chunk of the feature `peerExchange`, in which connected peers share the other peers and edges
-// that they know.
+// Sets up the feature `peerExchange`, in which connected peers share the other peers and edges
+// that they know. The exchange starts soon after the first peer connects, or when it is needed.
 
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { getFeatureHost, type Waypost } from '../core/index.ts'
@@ -35,13 +35,13 @@ export function open(waypost: Waypost): void {
     }
   })
 
-  let timer: ReturnType<typeof setTimeout> | undefined
+  let startTimer: ReturnType<typeof setTimeout> | undefined
   host.peers.onChange(() => {
     if (!host.signal.aborted) {
-      timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
+      startTimer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
     }
   })
-  host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
+  host.signal.addEventListener('abort', () => clearTimeout(startTimer), { once: true })
 
   // Anything that needs peer exchange starts it early.
   host.peers.onMessage((from, bytes) => {

@@ -1,5 +1,5 @@
 // Stores the edges that peers have recommended, and offers them to the client's failover as a last
-// resort.
+// resort. Such an edge is "referred", and the peers that recommended it are its "referrers".
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
@@ -19,7 +19,8 @@ const STORAGE_KEY = 'referred edges'
  * while the current edge uses HTTPS.
  */
 export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
-  return edgeUrl(text, edge.url.protocol === 'https:')
+  const requiresHttps = edge.url.protocol === 'https:'
+  return edgeUrl(text, requiresHttps)
 }
 
 /** Resolves to the stored edges, except for entries that are damaged or too old. */
@@ -44,8 +45,9 @@ export async function readReferredEdges(
 }
 
 function parseReferredEdge(host: FeatureHost, entry: unknown): ReferredEdge | undefined {
-  const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
-  const url = referredUrl(host, text)
+  const fields = (entry ?? {}) as Record<string, unknown>
+  const { referrers, referredAtMs } = fields
+  const url = referredUrl(host, fields.url)
   const hasReferrers =
     Array.isArray(referrers) && referrers.every((referrer) => typeof referrer === 'string')
   if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') {
@@ -78,6 +80,8 @@ export function rankReferredEdges(
   edges: readonly ReferredEdge[],
   network: string,
 ): readonly string[] {
+  // Within a group, all clients of a network get the same order, so they fail over to the same
+  // edge.
   const rank = (group: readonly ReferredEdge[]) => {
     const urls = group.map(({ url }) => url)
     return rendezvousOrder(urls, network)

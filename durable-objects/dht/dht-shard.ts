@@ -45,14 +45,16 @@ type ChildCallback = (answer: ParentAnswer | undefined) => void
 
 export class DhtShard extends EdgeObject<Settings> {
   readonly #config: ShardConfig
+  /** The shard's place in the DHT. It is undefined for the object that the health check probes. */
   readonly #address: ShardAddress | undefined
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
   #loadedMachine: ShardMachine<AnswerCallback, ChildCallback> | undefined
+  /** Counts refused writes against the peers that sent them. */
   readonly #admissions: Admissions
   readonly #reporter: MetricsReporter
   #monitor: ShardMonitor | undefined
-  #requests = 0
+  #requestCount = 0
   #storeFailures = 0
   /**
    * Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report
@@ -68,16 +70,17 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#alarm = new Alarm(ctx, this.#store.exists)
 
     const { network = '', region = '', prefix = '' } = this.#address ?? {}
+    const isReplica = region !== '' // Shards in the first region have no region in their names.
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
     this.#reporter = new MetricsReporter(env, source, () =>
-      (this.#monitor as ShardMonitor).report(this.#machine.gauges(), region !== ''),
+      (this.#monitor as ShardMonitor).report(this.#machine.gauges(), isReplica),
     )
     this.#admissions = new Admissions({ ctx, env, network, close: () => {} })
   }
 
   /** Executes verified requests in order, in one transaction. */
   execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
-    this.#requests += requests.length
+    this.#requestCount += requests.length
     this.#quotaError = undefined
 
     return new Promise((resolve, reject) => {
@@ -109,6 +112,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#receive({ kind: 'childSplit', prefixes })
   }
 
+  /** Sweeps expired rows a page at a time, and repeats any split report that is due. */
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
@@ -130,10 +134,11 @@ export class DhtShard extends EdgeObject<Settings> {
    * create a shard.
    */
   probe() {
-    const counts = { requests: this.#requests, storeFailures: this.#storeFailures }
+    const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
     return this.#address === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
   }
 
+  /** Loads the machine on first use. */
   get #machine(): ShardMachine<AnswerCallback, ChildCallback> {
     if (this.#address === undefined) {
       throw new TypeError('the name of this object is not a shard name')
@@ -169,6 +174,7 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
+  /** Counts the answers in the metrics, and reports each refused write against its sender. */
   #recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
     this.#monitor?.answered(requests, answers)
 
@@ -216,6 +222,7 @@ export class DhtShard extends EdgeObject<Settings> {
     parent: string,
     lookups: readonly ShardLookup[],
   ): Promise<void> {
+    // If the parent fails twice, the machine gets no answer and tells its callers to retry.
     const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
     const answer = await retryOnce(lookUp).catch(() => undefined)
 

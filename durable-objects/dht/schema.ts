@@ -11,6 +11,7 @@
 import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
+/** Values, names, announcements and IPNS records. See `RecordRow` for the columns. */
 export const records = sqliteTable(
   'records',
   {
@@ -31,6 +32,7 @@ export const records = sqliteTable(
   (table) => [primaryKey({ columns: [table.slot, table.key] })],
 )
 
+/** One row for each peer that provides a key. See `ProviderRow` for the columns. */
 export const providers = sqliteTable(
   'providers',
   {
@@ -48,6 +50,7 @@ export const providers = sqliteTable(
   (table) => [primaryKey({ columns: [table.key, table.peer] })],
 )
 
+/** The signed part of each provider list, which is stored once for all of its keys. */
 export const heads = sqliteTable('heads', {
   id: bytes().primaryKey(),
   peer: bytes().notNull(),
@@ -56,12 +59,14 @@ export const heads = sqliteTable('heads', {
   bytes: bytes().notNull(),
 })
 
+/** How much of its quota each peer or client address has used. */
 export const usages = sqliteTable('usages', {
   owner: bytes().primaryKey(),
   records: integer().notNull(),
   bytes: integer().notNull(),
 })
 
+/** A single row, which holds the `ShardState`. */
 export const states = sqliteTable('states', {
   one: integer().primaryKey(),
   records: integer().notNull(),
@@ -69,6 +74,7 @@ export const states = sqliteTable('states', {
   isDrained: integer({ mode: 'boolean' }).notNull(),
 })
 
+/** The known splits of this shard and its descendants. */
 export const splits = sqliteTable('splits', {
   prefix: text().primaryKey(),
   atMs: integer().notNull(),

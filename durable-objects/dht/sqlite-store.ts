@@ -1,4 +1,5 @@
-// The storage of a DHT shard in SQLite. The first write creates the tables.
+// The storage of a DHT shard in SQLite. `ShardStore` documents the methods. The first write
+// creates the tables, and until then `#tables.read()` returns undefined and the shard is empty.
 
 import { asc, sum } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -27,6 +28,7 @@ import { prepareStatements } from './statements.ts'
 const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
 const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
+const BEFORE_FIRST_SLOT = -1
 /** Sorts after every key, and also after every slot, because SQLite orders blobs after integers. */
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
@@ -166,6 +168,7 @@ export class SqliteShardStore implements ShardStore {
     db.insert(splits).values(split).onConflictDoUpdate({ target: splits.prefix, set: split }).run()
   }
 
+  /** Sweeps one page. A whole sweep goes through the records, and then through the providers. */
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
     const isRecords = table === 'records'
     const nextTable: SweepCursor | undefined = isRecords
@@ -181,7 +184,7 @@ export class SqliteShardStore implements ShardStore {
     // providers.
     const { slot, key = NO_BYTES, peer = NO_BYTES } = after ?? {}
     const from = isRecords
-      ? { first: slot ? SLOTS.indexOf(slot) : -1, second: key }
+      ? { first: slot ? SLOTS.indexOf(slot) : BEFORE_FIRST_SLOT, second: key }
       : { first: key, second: peer }
 
     // `last` is the last row of this page. Without one, the page extends to the end of the table.
@@ -196,17 +199,18 @@ export class SqliteShardStore implements ShardStore {
       nowMs,
     }
 
-    const left = statements.left.get(range)
+    const remaining = statements.left.get(range)
     const gone = statements.gone.all(range) as Swept['gone']
     if (gone.length > 0) {
       statements.remove.run(range)
     }
 
-    const page = { gone, left: left?.count ?? 0, earliestEndMs: left?.endMs ?? NEVER }
+    const page = { gone, left: remaining?.count ?? 0, earliestEndMs: remaining?.endMs ?? NEVER }
     if (last === undefined) {
       return { ...page, next: nextTable }
     }
 
+    // One cursor type serves both tables, so the field that this table lacks gets a dummy value.
     const lastRow = isRecords
       ? { slot: SLOTS[last.first as number], key: last.second, peer: NO_BYTES }
       : { slot: 'value', key: last.first, peer: last.second }

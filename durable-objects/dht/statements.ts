@@ -1,4 +1,4 @@
-// The prepared SQL statements of a shard.
+// The prepared SQL statements of a DHT shard, for the tables in schema.ts.
 
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
@@ -9,7 +9,7 @@ import { heads, providers, records, states, usages } from './schema.ts'
 
 const { placeholder } = sql
 
-const ANNOUNCEMENT = SLOTS.indexOf('announcement')
+const ANNOUNCEMENT_SLOT = SLOTS.indexOf('announcement')
 
 export function prepareStatements(db: Database) {
   const isOwner = eq(usages.owner, placeholder('owner'))
@@ -41,13 +41,15 @@ export function prepareStatements(db: Database) {
 
 function recordStatements(db: Database) {
   const { slot, key, expiresAtMs } = records
+  // Scans the keys of unexpired announcements from a starting key. Only the upward scan includes
+  // that key, so that the two scans never return the same one.
   const announced = (direction: 'up' | 'down') =>
     db
       .select({ key })
       .from(records)
       .where(
         and(
-          eq(slot, sql.raw(String(ANNOUNCEMENT))),
+          eq(slot, sql.raw(String(ANNOUNCEMENT_SLOT))),
           gte(key, placeholder('low')),
           direction === 'up' ? lte(key, placeholder('high')) : lt(key, placeholder('high')),
           gt(expiresAtMs, placeholder('nowMs')),
@@ -85,21 +87,21 @@ function recordStatements(db: Database) {
 }
 
 function providerStatements(db: Database) {
-  const isSingleRow = and(
+  const isProviderRow = and(
     eq(providers.key, placeholder('key')),
     eq(providers.peer, placeholder('peer')),
   )
   const isHead = eq(heads.id, placeholder('id'))
 
   return {
-    provider: db.select().from(providers).where(isSingleRow).prepare(),
+    provider: db.select().from(providers).where(isProviderRow).prepare(),
     providers: db
       .select()
       .from(providers)
       .where(eq(providers.key, placeholder('key')))
       .prepare(),
     putProvider: upsert(db, providers, providers.key, providers.peer),
-    removeProvider: db.delete(providers).where(isSingleRow).prepare(),
+    removeProvider: db.delete(providers).where(isProviderRow).prepare(),
 
     head: db.select().from(heads).where(isHead).prepare(),
     putHead: db
@@ -117,8 +119,10 @@ function providerStatements(db: Database) {
 
 /** The columns that say how much of whose quota a deleted row frees. */
 interface QuotaColumns {
+  /** The column whose length counts against the quota. */
   readonly payload: SQLiteColumn
   readonly owner: SQLiteColumn
+  /** For a provider, the signed head that loses a reference. */
   readonly head?: SQLiteColumn
 }
 
@@ -132,16 +136,17 @@ function sweepStatements(
   [first, second]: readonly [SQLiteColumn, SQLiteColumn],
   { payload, ...owners }: QuotaColumns,
 ) {
-  const isAfter = sql`(${first}, ${second}) > (${placeholder('first')}, ${placeholder('second')})`
-  const isUpTo = sql`(${first}, ${second}) <= (${placeholder('lastFirst')}, ${placeholder('lastSecond')})`
-  const isDue = and(isAfter, isUpTo, lte(table.endsAtMs, placeholder('nowMs')))
+  // `first` and `second` are the two columns of the primary key, which SQLite compares as a pair.
+  const isAfterCursor = sql`(${first}, ${second}) > (${placeholder('first')}, ${placeholder('second')})`
+  const isUpToLastRow = sql`(${first}, ${second}) <= (${placeholder('lastFirst')}, ${placeholder('lastSecond')})`
+  const isDue = and(isAfterCursor, isUpToLastRow, lte(table.endsAtMs, placeholder('nowMs')))
   const bytes = sql<number>`length(${payload}) + ${sql.raw(String(SHARD_ROW_BYTES))}`
 
   return {
     last: db
       .select({ first, second })
       .from(table)
-      .where(isAfter)
+      .where(isAfterCursor)
       .orderBy(asc(first), asc(second))
       .limit(1)
       .offset(placeholder('skipped'))
@@ -149,7 +154,7 @@ function sweepStatements(
     left: db
       .select({ count: count(), endMs: min(table.endsAtMs) })
       .from(table)
-      .where(and(isAfter, isUpTo, gt(table.endsAtMs, placeholder('nowMs'))))
+      .where(and(isAfterCursor, isUpToLastRow, gt(table.endsAtMs, placeholder('nowMs'))))
       .prepare(),
     gone: db
       .select({ ...owners, bytes })

@@ -52,16 +52,17 @@ export interface Attempt {
   end(outcome: AttemptOutcome, nowMs: number): boolean
 }
 
-interface PeerRecord {
+interface PeerStats {
   readonly breaker: CircuitBreaker
   inFlight: number
+  /** Average response time, or undefined until the peer has answered once. */
   latencyMs: number | undefined
 }
 
 export class LoadBalancer {
   readonly #choose: Strategy
   readonly #random: Random
-  #records = new Map<string, PeerRecord>()
+  #peers = new Map<string, PeerStats>()
 
   constructor(strategy: BalancerStrategy, random: Random) {
     this.#choose = STRATEGIES[strategy](random)
@@ -77,7 +78,7 @@ export class LoadBalancer {
     candidates: readonly Candidate[],
     nowMs: number,
   ): Attempt | undefined {
-    this.#records = new Map(candidates.map(({ id }) => [id, this.#getRecord(id)]))
+    this.#peers = new Map(candidates.map(({ id }) => [id, this.#getStats(id)]))
 
     const targets = candidates
       .filter(({ id }) => !request.tried.has(id))
@@ -89,38 +90,41 @@ export class LoadBalancer {
     const chosenIndex = this.#choose(targets, request)
     const { id: peer } = targets[chosenIndex] as Target
 
-    const record = this.#getRecord(peer)
-    const verdict = record.breaker.tryCall(nowMs)
-    record.inFlight++
+    const stats = this.#getStats(peer)
+    const permission = stats.breaker.tryCall(nowMs)
+    stats.inFlight++
     request.tried.add(peer)
 
     return {
       peer,
       end(outcome, endedAtMs) {
-        record.inFlight--
+        stats.inFlight--
 
         if (outcome === 'answered') {
-          addResponseTime(record, endedAtMs - nowMs)
+          addResponseTime(stats, endedAtMs - nowMs)
         }
 
-        if (verdict.pass) {
-          reportToBreaker(record, verdict.call, outcome, endedAtMs)
+        // A peer may have been chosen as a last resort although its breaker was open. The breaker
+        // does not track such a call.
+        if (permission.pass) {
+          reportToBreaker(stats, permission.call, outcome, endedAtMs)
         }
 
-        const isSafe = outcome === 'unsent' || (outcome === 'failed' && request.isIdempotent)
-        return isSafe && request.tried.size < ATTEMPTS_MAX
+        const isSafeToRepeat =
+          outcome === 'unsent' || (outcome === 'failed' && request.isIdempotent)
+        return isSafeToRepeat && request.tried.size < ATTEMPTS_MAX
       },
     }
   }
 
   #toTarget({ id, region, isConnected }: Candidate, nowMs: number): Target {
-    const { breaker, inFlight, latencyMs } = this.#getRecord(id)
+    const { breaker, inFlight, latencyMs } = this.#getStats(id)
     const isHealthy = isConnected && breaker.wouldPass(nowMs)
     return { id, region, latencyMs, inFlight, isHealthy, weight: 1 }
   }
 
-  #getRecord(id: string): PeerRecord {
-    const known = this.#records.get(id)
+  #getStats(id: string): PeerStats {
+    const known = this.#peers.get(id)
     if (known !== undefined) {
       return known
     }
@@ -130,13 +134,13 @@ export class LoadBalancer {
   }
 }
 
-function addResponseTime(record: PeerRecord, responseMs: number): void {
-  const { latencyMs = responseMs } = record
-  record.latencyMs = latencyMs + LATENCY_GAIN * (responseMs - latencyMs)
+function addResponseTime(stats: PeerStats, responseMs: number): void {
+  const { latencyMs = responseMs } = stats
+  stats.latencyMs = latencyMs + LATENCY_GAIN * (responseMs - latencyMs)
 }
 
 function reportToBreaker(
-  { breaker }: PeerRecord,
+  { breaker }: PeerStats,
   call: BreakerCall,
   outcome: AttemptOutcome,
   nowMs: number,

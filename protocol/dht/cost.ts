@@ -32,23 +32,24 @@ const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let rows = 0
   let bytes = 0
-  const add = (record: Uint8Array, extraRows: number) => {
+  // `extraRows` is for the shard's own bookkeeping.
+  const addRow = (record: Uint8Array, extraRows: number) => {
     rows += ROWS_PER_RECORD + extraRows
     bytes += ROW_BYTES + record.length
   }
 
   for (const request of requests) {
     if (request.kind === 'put') {
-      add(request.record.bytes, ROWS_PER_SHARD)
+      addRow(request.record.bytes, ROWS_PER_SHARD)
     } else if (request.kind === 'provide') {
       for (const { path } of request.keys) {
-        add(path, 0)
+        addRow(path, 0)
       }
 
       // Each shard stores its own copy of the signed head.
       const shards = new Set(request.keys.map(({ key }) => rootPrefix(key)))
       for (const _shard of shards) {
-        add(request.head.bytes, ROWS_PER_SHARD)
+        addRow(request.head.bytes, ROWS_PER_SHARD)
       }
     }
   }

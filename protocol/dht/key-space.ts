@@ -20,6 +20,8 @@ const SHARD_ROOT_BITS = 4
 export const KEY_BYTES = 32
 export const KEY_BITS = KEY_BYTES * 8
 
+// ---- shards, each of which holds the keys that start with its prefix
+
 export interface ShardAddress {
   readonly network: string
   /** The shard's region, or an empty string for a deployment's first or only region. */
@@ -72,6 +74,9 @@ export const ROOTS: readonly string[] = Array.from({ length: 2 ** SHARD_ROOT_BIT
   index.toString(2).padStart(SHARD_ROOT_BITS, '0'),
 )
 
+// ---- bits and distances of keys
+
+/** Bits are numbered from the most significant bit of the first byte. */
 export function bitAt(key: Key, index: number): 0 | 1 {
   return (((key[index >>> 3] ?? 0) >>> (7 - (index & 7))) & 1) as 0 | 1
 }
@@ -118,11 +123,13 @@ export function sharedBits(a: Key, b: Key): number {
  * all 1, or copied from the key `rest`.
  */
 export function keyWithPrefix(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
-  const key =
-    typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
+  const fillByte = rest === 0 ? 0 : 0xff
+  const key = typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(fillByte) : rest.slice()
+
   const wholeBytes = bits >>> 3
   key.set(first.subarray(0, wholeBytes))
 
+  // If the prefix ends inside a byte, only that byte's upper bits come from `first`.
   const extraBits = bits & 7
   if (extraBits > 0) {
     const mask = 0xff << (8 - extraBits)

@@ -8,6 +8,7 @@ import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 
 export class ProviderSelection {
   readonly #random: Random
+  /** Fixes the order of eviction. It is drawn on first use. */
   #salt: string | undefined
 
   constructor(random: Random) {
@@ -25,6 +26,7 @@ export class ProviderSelection {
   ): Row[] {
     const candidates = shuffled(rows, this.#random)
     const nearby = candidates.filter(({ region }) => region === near).slice(0, Math.ceil(limit / 2))
+    // The set removes the second occurrence of each nearby provider.
     return [...new Set([...nearby, ...candidates])].slice(0, limit)
   }
 

@@ -8,6 +8,9 @@ import type { DhtAnswer, Key } from './types.ts'
 
 export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
 
+/** What a request can ask for. Undefined means either type. */
+const RECORD_TYPES = [undefined, 'signed', 'value'] as const
+
 /**
  * Returns the cache key of a request. The key includes the record type (`of`), because a value and
  * a name may have the same DHT key.
@@ -23,8 +26,6 @@ export function toCacheKey(
 export function allCacheKeys(network: string, key: Key): readonly string[] {
   return RECORD_TYPES.map((of) => toCacheKey(network, { key, of }))
 }
-
-const RECORD_TYPES = [undefined, 'signed', 'value'] as const
 
 interface CacheEntry {
   readonly record: CacheableRecord
@@ -46,30 +47,31 @@ export class RecordCache {
   }
 
   /** Looks up a record by the cache key that `toCacheKey()` returned. */
-  get(name: string, nowMs: number): CacheableRecord | undefined {
-    const entry = this.#entries.get(name)
+  get(cacheKey: string, nowMs: number): CacheableRecord | undefined {
+    const entry = this.#entries.get(cacheKey)
     if (entry === undefined) {
       return undefined
     }
 
     if (nowMs >= entry.freshUntilMs) {
-      this.#delete(name)
+      this.#delete(cacheKey)
       return undefined
     }
 
     // Move the entry to the end of the LRU order, unless it is already there. Moving a popular
     // record on every hit would double the cost of a lookup.
     if (this.#mostRecent !== entry) {
-      this.#entries.delete(name)
-      this.#entries.set(name, entry)
+      this.#entries.delete(cacheKey)
+      this.#entries.set(cacheKey, entry)
       this.#mostRecent = entry
     }
 
     return entry.record
   }
 
-  keep(name: string, record: CacheableRecord, nowMs: number): void {
-    this.#delete(name)
+  /** Caches a record, and evicts the least recently used ones until the cache fits its limit. */
+  keep(cacheKey: string, record: CacheableRecord, nowMs: number): void {
+    this.#delete(cacheKey)
 
     const isValue = record.bytes[0] === VALUE_TAG
     const freshUntilMs = isValue
@@ -77,8 +79,8 @@ export class RecordCache {
       : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
 
     this.#mostRecent = { record, freshUntilMs }
-    this.#entries.set(name, this.#mostRecent)
-    this.#bytes += entryBytes(name, this.#mostRecent)
+    this.#entries.set(cacheKey, this.#mostRecent)
+    this.#bytes += entryBytes(cacheKey, this.#mostRecent)
 
     for (const oldest of this.#entries.keys()) {
       if (this.#bytes <= this.#bytesMax) {
@@ -91,25 +93,25 @@ export class RecordCache {
 
   /** Removes all cached records for a key. Call this when a newer record may have been stored. */
   forget(network: string, key: Key): void {
-    for (const name of allCacheKeys(network, key)) {
-      this.#delete(name)
+    for (const cacheKey of allCacheKeys(network, key)) {
+      this.#delete(cacheKey)
     }
   }
 
-  #delete(name: string): void {
-    const entry = this.#entries.get(name)
+  #delete(cacheKey: string): void {
+    const entry = this.#entries.get(cacheKey)
     if (entry === undefined) {
       return
     }
 
-    this.#entries.delete(name)
-    this.#bytes -= entryBytes(name, entry)
+    this.#entries.delete(cacheKey)
+    this.#bytes -= entryBytes(cacheKey, entry)
   }
 }
 
-/** Approximate memory overhead of an entry, not counting its name and record. */
+/** Approximate memory overhead of an entry, not counting its key and record. */
 const ENTRY_BYTES = 128
 
-function entryBytes(name: string, { record }: CacheEntry): number {
-  return ENTRY_BYTES + name.length + record.bytes.length
+function entryBytes(cacheKey: string, { record }: CacheEntry): number {
+  return ENTRY_BYTES + cacheKey.length + record.bytes.length
 }

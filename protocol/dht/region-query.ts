@@ -3,6 +3,8 @@
 // A write is acknowledged by one region and then copied to the others in the background. Replicas
 // cannot conflict, because every region uses the same rule to choose between two versions of a
 // record.
+//
+// A "site" is one region's copy of the DHT, identified by its index in the order of distance.
 
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
@@ -19,20 +21,20 @@ export class RegionQuery {
   readonly #requests: readonly ShardRequest[]
   readonly #answers: ShardAnswer[] = []
   /** The region that stored each write. */
-  readonly #writtenAt = new Map<ShardRequest, number>()
+  readonly #siteByWrite = new Map<ShardRequest, number>()
   #site = 0
   #query: ShardQuery
   /** Indexes of the requests that are being sent to the current region. */
   #unsettled: readonly number[]
 
-  /** `leaves` holds each region's cached shard tree, nearest region first. */
+  /** `trees` holds each region's cached shard tree, nearest region first. */
   constructor(
-    leaves: readonly [ShardTreeCache, ...ShardTreeCache[]],
+    trees: readonly [ShardTreeCache, ...ShardTreeCache[]],
     requests: readonly ShardRequest[],
   ) {
-    this.#trees = leaves
+    this.#trees = trees
     this.#requests = requests
-    this.#query = new ShardQuery(leaves[0], requests)
+    this.#query = new ShardQuery(trees[0], requests)
     this.#unsettled = [...requests.keys()]
   }
 
@@ -55,23 +57,30 @@ export class RegionQuery {
    * asked.
    */
   answers(): readonly ShardAnswer[] | undefined {
-    const found = this.#query.answers()
-    if (found === undefined) {
+    const regionAnswers = this.#query.answers()
+    if (regionAnswers === undefined) {
       return undefined
     }
 
-    const unsettled = this.#unsettled.filter((index, i) => !this.#recordAnswer(index, found[i]))
-    const leaves = this.#trees[this.#site + 1]
+    const unsettled: number[] = []
+    for (const [position, requestIndex] of this.#unsettled.entries()) {
+      const isSettled = this.#recordAnswer(requestIndex, regionAnswers[position])
+      if (!isSettled) {
+        unsettled.push(requestIndex)
+      }
+    }
+
+    const nextTree = this.#trees[this.#site + 1]
     this.#unsettled = unsettled
 
-    if (unsettled.length === 0 || leaves === undefined) {
+    if (unsettled.length === 0 || nextTree === undefined) {
       this.#unsettled = []
       return this.#answers
     }
 
     this.#site++
     const requests = unsettled.map((index) => this.#requests[index] as ShardRequest)
-    this.#query = new ShardQuery(leaves, requests)
+    this.#query = new ShardQuery(nextTree, requests)
 
     return undefined
   }
@@ -80,12 +89,12 @@ export class RegionQuery {
    * Returns the writes that still have to be copied to other regions. Call this once `answers()`
    * has returned a result.
    */
-  behind(): readonly PendingCopies[] {
-    const writes = [...this.#writtenAt.keys()]
+  pendingCopies(): readonly PendingCopies[] {
+    const writes = [...this.#siteByWrite.keys()]
     const copies: PendingCopies[] = []
 
     for (const site of this.#trees.keys()) {
-      const requests = writes.filter((write) => this.#writtenAt.get(write) !== site)
+      const requests = writes.filter((write) => this.#siteByWrite.get(write) !== site)
       if (requests.length > 0) {
         copies.push({ site, requests })
       }
@@ -110,7 +119,7 @@ export class RegionQuery {
     }
 
     if (isWrite(request) && answer.kind === 'stored') {
-      this.#writtenAt.set(request, this.#site)
+      this.#siteByWrite.set(request, this.#site)
     }
 
     const isSuccess = answer.kind === 'stored' || hasResult(answer)
@@ -118,7 +127,10 @@ export class RegionQuery {
       this.#answers[index] = answer
     }
 
-    return isSuccess || (isWrite(request) && !isFailure(answer))
+    // A read that found nothing moves on, because this region's copy may lag. A write moves on only
+    // if the shard failed.
+    const isWriteSettled = isWrite(request) && !isFailure(answer)
+    return isSuccess || isWriteSettled
   }
 }
 

@@ -1,6 +1,9 @@
 // Routes a batch of requests to the right shards until all are answered. It picks each request's
 // shard, follows redirects after splits, retries failed calls, and merges answers from several
 // shards. The caller performs the actual calls.
+//
+// A "leaf" is a shard that has not split. A `closest` request, which asks for the announcements
+// nearest to a key, spreads over more and more leaves until it has enough.
 
 import { compareDistance } from './key-space.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
@@ -19,7 +22,7 @@ export interface ShardCall {
   readonly requests: readonly ShardRequest[]
 }
 
-const BUSY_MS = 1_000
+const RETRY_AFTER_MS = 1_000
 /**
  * Number of additional leaf shards that a `closest` request queries in each round, until it has
  * enough records.
@@ -31,31 +34,32 @@ interface RequestPart {
   readonly pending: PendingRequest
   readonly request: ShardRequest
   readonly shard: string
+  /** Number of earlier attempts, which failed or were redirected. */
   tries: number
 }
 
 interface PendingRequest {
   readonly request: ShardRequest
   readonly answers: ShardAnswer[]
-  /** Number of parts that are still unanswered. */
-  open: number
+  unansweredParts: number
   /** For `closest`, the leaves that have been asked or are about to be. */
   readonly queried: Set<string>
+  /** For `closest`, the index of the next entry in `CLOSEST_ROUNDS`. */
   round: number
 }
 
 export class ShardQuery {
   readonly #tree: ShardTreeCache
   readonly #pending: readonly PendingRequest[]
-  readonly #calls = new Map<ShardCall, readonly RequestPart[]>()
-  #waiting: RequestPart[] = []
+  readonly #callsInFlight = new Map<ShardCall, readonly RequestPart[]>()
+  #unsent: RequestPart[] = []
 
-  constructor(leaves: ShardTreeCache, requests: readonly ShardRequest[]) {
-    this.#tree = leaves
+  constructor(tree: ShardTreeCache, requests: readonly ShardRequest[]) {
+    this.#tree = tree
     this.#pending = requests.map((request) => ({
       request,
       answers: [],
-      open: 0,
+      unansweredParts: 0,
       queried: new Set(),
       round: 0,
     }))
@@ -70,28 +74,28 @@ export class ShardQuery {
    * returns the result.
    */
   calls(): readonly ShardCall[] {
-    const byShard = Map.groupBy(this.#waiting, ({ shard }) => shard)
-    this.#waiting = []
+    const byShard = Map.groupBy(this.#unsent, ({ shard }) => shard)
+    this.#unsent = []
     return [...byShard].map(([shard, parts]) => {
       const call = { shard, requests: parts.map(({ request }) => request) }
-      this.#calls.set(call, parts)
+      this.#callsInFlight.set(call, parts)
       return call
     })
   }
 
   /** Records the outcome of a call. `answers` is undefined if the call failed. */
   answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
-    const parts = this.#calls.get(call) ?? []
-    this.#calls.delete(call)
+    const parts = this.#callsInFlight.get(call) ?? []
+    this.#callsInFlight.delete(call)
 
     for (const [i, part] of parts.entries()) {
-      this.#settle(part, answers?.[i])
+      this.#onPartAnswered(part, answers?.[i])
     }
   }
 
   /** Returns the answers in the order of the requests, or undefined while some are missing. */
   answers(): readonly ShardAnswer[] | undefined {
-    if (this.#waiting.length > 0 || this.#calls.size > 0) {
+    if (this.#unsent.length > 0 || this.#callsInFlight.size > 0) {
       return undefined
     }
 
@@ -115,6 +119,7 @@ export class ShardQuery {
     }
   }
 
+  /** Starts the next round of a `closest` request, with the nearest leaves not yet asked. */
   #queryNearest(pending: PendingRequest): void {
     const { request, queried, round } = pending
     if (request.kind !== 'closest') {
@@ -135,36 +140,39 @@ export class ShardQuery {
   }
 
   #enqueue(pending: PendingRequest, request: ShardRequest, shard: string, tries = 0): void {
-    pending.open++
+    pending.unansweredParts++
     pending.queried.add(shard)
-    this.#waiting.push({ pending, request, shard, tries })
+    this.#unsent.push({ pending, request, shard, tries })
   }
 
-  #settle(part: RequestPart, answer: ShardAnswer | undefined): void {
+  /** Handles one shard's answer, which is undefined if the call failed. */
+  #onPartAnswered(part: RequestPart, answer: ShardAnswer | undefined): void {
     const { pending, request, tries } = part
-    pending.open--
+    pending.unansweredParts--
 
     const isLastAttempt = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
     if (answer?.kind === 'moved') {
-      this.#tree.note(answer)
+      this.#tree.learn(answer)
       if (isLastAttempt) {
-        pending.answers.push(refusal('busy', BUSY_MS))
+        pending.answers.push(refusal('busy', RETRY_AFTER_MS))
       } else {
         this.#redirect(part, answer.leaves)
       }
     } else if (answer !== undefined) {
       pending.answers.push(answer)
     } else if (isLastAttempt || tries > 0) {
+      // A failed call is repeated only if it was the first attempt.
       pending.answers.push(FAILED)
     } else {
       this.#enqueue(pending, request, part.shard, tries + 1)
     }
 
-    if (request.kind === 'closest' && pending.open === 0 && needsMoreRecords(pending)) {
+    if (request.kind === 'closest' && pending.unansweredParts === 0 && needsMoreRecords(pending)) {
       this.#queryNearest(pending)
     }
   }
 
+  /** Sends a part again after its shard has answered `moved`. */
   #redirect({ pending, request, tries }: RequestPart, leaves: readonly string[]): void {
     if (request.kind !== 'closest') {
       return this.#route(pending, request, tries + 1)
@@ -178,7 +186,7 @@ export class ShardQuery {
   }
 }
 
-const FAILED: ShardAnswer = refusal('internal', BUSY_MS)
+const FAILED: ShardAnswer = refusal('internal', RETRY_AFTER_MS)
 
 function needsMoreRecords({ request, answers }: PendingRequest): boolean {
   if (request.kind !== 'closest') {
@@ -220,6 +228,7 @@ function mergeAnswers(request: ShardRequest, answers: readonly ShardAnswer[]): S
     return first
   }
 
+  // A provider list is stored only for as long as its shortest-lived part.
   const stored = answers.filter((answer) => answer.kind === 'stored')
   return {
     kind: 'stored',

@@ -27,6 +27,7 @@ export interface ShardSite {
   readonly hint: Region | undefined
 }
 
+/** Returns the shards at or below `prefix` that have not split. */
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
   if (!splits.has(prefix)) {
     return [prefix]
@@ -37,6 +38,7 @@ export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string
 
 /** Builds the redirect that a shard returns for keys that have moved to its descendants. */
 export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
+  // The version is the number of splits in this subtree, which only grows.
   let version = 0
   for (const split of splits) {
     if (split.startsWith(prefix)) {
@@ -60,7 +62,7 @@ const TREES_CACHED_MAX = 256
 export class ShardTreeCaches {
   readonly #trees = new BoundedMap<string, ShardTreeCache>(TREES_CACHED_MAX)
 
-  /** Returns the known leaves of each site, in the order of the sites. */
+  /** Returns the cached tree of each site, in the order of the sites. */
   of(network: string, sites: readonly ShardSite[]): readonly [ShardTreeCache, ...ShardTreeCache[]] {
     const trees = sites.map(({ region }) => {
       const key = `${network}/${region}`
@@ -80,6 +82,7 @@ export class ShardTreeCaches {
 export class ShardTreeCache {
   readonly #splits = new Set<string>()
 
+  /** Returns the prefix of the shard that holds the key, as far as this cache knows. */
   leafOf(key: Key): string {
     let prefix = rootPrefix(key)
     while (this.#splits.has(prefix)) {
@@ -90,12 +93,13 @@ export class ShardTreeCache {
   }
 
   /** Learns the splits that a redirect reveals. Returns false if all of them were already known. */
-  note({ prefix, leaves }: Moved): boolean {
+  learn({ prefix, leaves }: Moved): boolean {
     let hasChanged = false
     if (this.#splits.size >= DHT_SPLITS_KNOWN_MAX) {
       this.#splits.clear()
     }
 
+    // Every shard on the way from `prefix` down to a leaf must have split.
     for (const leaf of leaves) {
       for (let length = prefix.length; length < leaf.length; length++) {
         const split = leaf.slice(0, length)
@@ -110,7 +114,8 @@ export class ShardTreeCache {
 
     // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them;
     // later redirects will restore any that exist.
-    if (leaves.length === 1 && leaves[0] === prefix && this.#splits.has(prefix)) {
+    const isLeaf = leaves.length === 1 && leaves[0] === prefix
+    if (isLeaf && this.#splits.has(prefix)) {
       for (const split of [...this.#splits]) {
         if (split.startsWith(prefix)) {
           this.#splits.delete(split)

@@ -19,8 +19,8 @@ export const SITE_SETTINGS = {
 type SiteSettings = RawValuesOf<typeof SITE_SETTINGS>
 
 /** Throws RangeError if the setting is invalid. */
-export function readSites({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[] {
-  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
+export function readSites(settings: SiteSettings): readonly ShardSite[] {
+  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', settings.DHT_REGIONS)
 }
 
 /**
@@ -41,9 +41,12 @@ function parseSites(raw: string): readonly ShardSite[] | undefined {
 
   const names = raw.split(',').map((name) => name.trim())
   const known = names.filter(isRegion)
-  if (known.length < names.length || new Set(known).size < known.length) {
+  const hasUnknown = known.length < names.length
+  const hasDuplicates = new Set(known).size < known.length
+  if (hasUnknown || hasDuplicates) {
     return undefined
   }
 
+  // The first site's shards have no region in their names, so adding sites does not rename them.
   return known.map((hint, index) => ({ region: index === 0 ? '' : hint, hint }))
 }

@@ -1,4 +1,7 @@
-// Records, requests and answers of the DHT. See README.md beside this file.
+// Records, requests and answers of the DHT, which README.md describes.
+//
+// A record is a value (stored under its hash), a name or an announcement (signed by a peer), or an
+// IPNS record. A "provider" is a peer that has signed a list of the keys whose content it serves.
 
 import type { DropReason } from '../core/base/drops.ts'
 
@@ -34,7 +37,9 @@ export type DhtDrop =
 export type DhtRequest =
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   | { readonly kind: 'put'; readonly key: Key; readonly record: Uint8Array }
+  /** `announcement` is an encoded provider list. */
   | { readonly kind: 'provide'; readonly announcement: Uint8Array }
+  /** `near` is the region to prefer, or an empty string for none. */
   | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
   | { readonly kind: 'closest'; readonly target: Key; readonly limit: number }
 
@@ -98,6 +103,7 @@ export interface ProvidedHead {
   readonly bytes: Uint8Array
 }
 
+/** One key of a provider list, with the proof that the list's head covers it. */
 export interface ProvidedKey {
   readonly key: Key
   readonly index: number
@@ -166,6 +172,7 @@ export interface Stored {
 export interface Moved {
   readonly kind: 'moved'
   readonly prefix: string
+  /** Number of splits under `prefix`. It only grows. */
   readonly version: number
   readonly leaves: readonly string[]
 }

@@ -58,6 +58,7 @@ export class PeerTable {
       return
     }
 
+    // Make room, at this referrer's own expense if it has reached its limit.
     const supplied = this.#suppliedBy(referrer)
     if (supplied.length >= PEX_PEERS_PER_REFERRER_MAX) {
       this.#evictOne(supplied)
@@ -125,6 +126,7 @@ export class PeerTable {
     return sample
   }
 
+  /** Returns the peers whose entries count against this referrer. */
   #suppliedBy(referrer: string): string[] {
     return [...this.#entries]
       .filter(([, entry]) => entry.referrer === referrer)

@@ -71,7 +71,7 @@ describe('block server', () => {
   it('answers in request order, including for missing blocks', async () => {
     const { drops, all } = serving(async (n) => (n === 2 ? undefined : new Uint8Array(n)))
     const { stream, end } = pair('a')
-    all.take(stream)
+    all.accept(stream)
 
     for (const n of [1, 2, 3]) {
       void end.writer.write(want(n))
@@ -91,7 +91,7 @@ describe('block server', () => {
   it('resets a stream that sends an undecodable request', async () => {
     const { drops, all } = serving(async () => undefined)
     const { stream, end } = pair('a')
-    all.take(stream)
+    all.accept(stream)
     void end.writer.write(Uint8Array.of(9)).catch(() => {})
     await expect.poll(() => end.resets).toBe(1)
     expect(drops).toEqual(['malformed'])
@@ -101,7 +101,7 @@ describe('block server', () => {
     const { drops, all } = serving(async () => undefined)
     const ends = Array.from({ length: STREAMS_PER_PEER_MAX + 1 }, () => pair('a'))
     for (const { stream } of ends) {
-      all.take(stream)
+      all.accept(stream)
     }
 
     expect(ends.map(({ end }) => end.resets)).toEqual([...Array(STREAMS_PER_PEER_MAX).fill(0), 1])
@@ -116,7 +116,7 @@ describe('block server', () => {
     )
     const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
     for (const { stream } of ends) {
-      all.take(stream)
+      all.accept(stream)
     }
 
     for (const at of [0, 1]) {
@@ -126,7 +126,7 @@ describe('block server', () => {
     const third = ends[2]?.end as End
     void third.writer.write(want(2))
     await answers(third, 1)
-    all.take(pair('another').stream)
+    all.accept(pair('another').stream)
     await expect.poll(() => ends.findIndex(({ end }) => end.resets > 0)).toBe(3)
     expect(ends.filter(({ end }) => end.resets > 0)).toHaveLength(1)
     expect(drops).toEqual([])

@@ -151,9 +151,9 @@ describe('two tabs of one identity', () => {
     const key = new Uint8Array(32)
     const beside = new Uint8Array(32).fill(1, 31)
     expect(await other.sequence('seen', key)).toBeUndefined()
-    await one.note('seen', key, 7n)
-    await other.note('seen', beside, 1n)
-    await other.note('seen', key, 5n)
+    await one.remember('seen', key, 7n)
+    await other.remember('seen', beside, 1n)
+    await other.remember('seen', key, 5n)
     const later = new SequenceStore(storage)
     expect(await later.sequence('seen', key)).toBe(7n)
     expect(await later.sequence('seen', beside)).toBe(1n)
@@ -170,8 +170,8 @@ describe('sequence store', () => {
   it('persists the highest sequence number of each key, and tracks published and received numbers separately', async () => {
     const storage = memoryStorage()
     const seen = new SequenceStore(storage)
-    await Promise.all([5n, 9n, 7n].map((sequence) => seen.note('seen', key(1), sequence)))
-    await seen.note('own', key(1), 2n ** 64n - 1n)
+    await Promise.all([5n, 9n, 7n].map((sequence) => seen.remember('seen', key(1), sequence)))
+    await seen.remember('own', key(1), 2n ** 64n - 1n)
     const again = new SequenceStore(storage)
     expect(await again.sequence('seen', key(1))).toBe(9n)
     expect(await again.sequence('own', key(1))).toBe(2n ** 64n - 1n)
@@ -183,11 +183,11 @@ describe('sequence store', () => {
     const seen = new SequenceStore(storage)
 
     for (let n = 0; n < SEQUENCES_PER_PAGE_MAX; n++) {
-      await seen.note('seen', key(n), 1n)
+      await seen.remember('seen', key(n), 1n)
     }
 
-    await seen.note('seen', key(0), 1n)
-    await seen.note('seen', key(SEQUENCES_PER_PAGE_MAX), 1n)
+    await seen.remember('seen', key(0), 1n)
+    await seen.remember('seen', key(SEQUENCES_PER_PAGE_MAX), 1n)
     expect(await seen.sequence('seen', key(0))).toBe(1n)
     expect(await seen.sequence('seen', key(1))).toBeUndefined()
   })

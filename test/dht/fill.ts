@@ -79,7 +79,7 @@ class Filling {
       }
 
       if (outcome?.kind === 'moved') {
-        if (this.leaves.note(outcome)) {
+        if (this.leaves.learn(outcome)) {
           this.moved++
         }
       } else if (outcome?.kind !== 'refused' || outcome.reason !== 'busy') {

@@ -85,7 +85,7 @@ class Shards {
       }
 
       this.counts.moved++
-      leaves.note(outcome)
+      leaves.learn(outcome)
     }
 
     this.faults.push(`${order.seed} was redirected too many times`)
@@ -191,7 +191,7 @@ class Shards {
           for (const [i, each] of some.entries()) {
             const outcome = outcomes?.[i]
             if (outcome?.kind === 'moved') {
-              leaves.note(outcome)
+              leaves.learn(outcome)
             }
 
             if (outcome === undefined || outcome.kind === 'moved') {

@@ -88,7 +88,7 @@ describe('requests to several regions', () => {
         return {
           answer: answers[0],
           sites: [...sites],
-          behind: inquiry.behind().map(({ site }) => site),
+          behind: inquiry.pendingCopies().map(({ site }) => site),
         }
       }
 

@@ -40,7 +40,7 @@ class EdgeCaller {
       }
 
       this.mostMoves = Math.max(this.mostMoves, moves + 1)
-      this.leaves.note(answer)
+      this.leaves.learn(answer)
     }
 
     throw new Error('the request was redirected too many times')

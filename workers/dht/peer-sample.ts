@@ -66,6 +66,7 @@ async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
       samples.set(network, { ...sample, atMs: nowMs })
     }
 
+    // Peer ids are hashes, so the peers closest to a random key are a random sample.
     const target = crypto.getRandomValues(new Uint8Array(32))
     const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
     sample = { atMs: nowMs, peers: toSampledPeers(answer) }
@@ -93,6 +94,7 @@ function toSampledPeers(answer: ShardAnswer | undefined): readonly SampledPeer[]
 
     return {
       id: peerIdText(key),
+      // The region that the edge observed is preferred to the one that the peer claims.
       region: region ?? announcement.region,
       record: toBase64url(bytes),
     }
@@ -112,6 +114,7 @@ export function pickAcrossRegions(
     return turn
   }
 
+  // The first peer of each region gets turn 0, the second turn 1, and so on.
   const turns = shuffled(peers, random).map((peer) => ({ peer, turn: takeTurn(peer) }))
   return turns
     .sort((one, other) => one.turn - other.turn)

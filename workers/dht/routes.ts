@@ -32,6 +32,8 @@ import { handleRequest } from './verified-requests.ts'
  */
 const RECORD_TYPE = 'application/vnd.waypost.record'
 
+// ---- routes
+
 const Stored = s.object({ expiresAt: s.ms, isNew: s.flag }, 'Stored')
 const ClosestPeers = s.object(
   { peers: s.list(s.object({ id: s.peerId, record: s.base64url })) },
@@ -59,7 +61,7 @@ const limit = (max: number) =>
   s.described('Maximum number of results', s.integer({ minimum: 1, maximum: max, default: max }))
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
-const WRITE: Pick<Route, 'access' | 'responses' | 'errors'> = {
+const WRITE_ROUTE: Pick<Route, 'access' | 'responses' | 'errors'> = {
   access: { right: 'dht' },
   responses: {
     200: s.json('The record was already stored', Stored),
@@ -78,7 +80,7 @@ const WRITE: Pick<Route, 'access' | 'responses' | 'errors'> = {
 
 export const dhtRoutes: Routes = {
   'PUT /v1/dht/records/:key': {
-    ...WRITE,
+    ...WRITE_ROUTE,
     summary: 'Store a value or a signed record',
     path: { key },
     query: {
@@ -133,7 +135,7 @@ export const dhtRoutes: Routes = {
     handler: withKey(closestPeers, 'target'),
   },
   'POST /v1/dht/providers': {
-    ...WRITE,
+    ...WRITE_ROUTE,
     summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
     body: s.bytes('A signed provider list'),
@@ -141,7 +143,7 @@ export const dhtRoutes: Routes = {
     handler: (c) => provide(c as EdgeContext, undefined),
   },
   'POST /v1/dht/providers/:key': {
-    ...WRITE,
+    ...WRITE_ROUTE,
     summary: 'List the peer as a provider of this key and optionally others',
     path: { key },
     query: { network },
@@ -163,6 +165,8 @@ export const dhtRoutes: Routes = {
     handler: withKey(findProviders),
   },
 }
+
+// ---- handlers
 
 const ERRORS: Readonly<Record<DhtRefusal, { status: ErrorStatus; message: string }>> = {
   malformed: { status: 400, message: 'the body is not a well-formed record' },
@@ -214,6 +218,7 @@ function withKey(
 
 async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
   const body = c.get('bytes')
+  // A signed record arrives complete. A bare value gets its record header here.
   const record = mediaTypeOf(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
   if (record === undefined) {
     return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
@@ -247,18 +252,21 @@ async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> 
     return refuseAnswer(c, answer)
   }
 
+  // A value is served bare and can be cached. A signed record is served whole, for the reader to
+  // verify, and may be replaced at any time.
   const value = readValue(answer.bytes)?.value
+  const isSigned = value === undefined
   const headers = {
     'X-Expires-At': `${answer.expiresAtMs}`,
-    'Cache-Control': value === undefined ? 'no-cache' : immutableUntil(answer.expiresAtMs),
-    ETag: await computeEtag(key, value === undefined ? answer.bytes : undefined),
+    'Cache-Control': isSigned ? 'no-cache' : immutableUntil(answer.expiresAtMs),
+    ETag: await computeEtag(key, isSigned ? answer.bytes : undefined),
   }
 
   if (matchesEtag(headers.ETag, c.req.header('If-None-Match'))) {
     return c.body(null, 304, headers)
   }
 
-  const type = value === undefined ? RECORD_TYPE : s.OCTETS
+  const type = isSigned ? RECORD_TYPE : s.OCTETS
 
   // The bytes are copied, because the body would otherwise include the view's entire underlying
   // buffer.
@@ -283,16 +291,16 @@ function matchesEtag(tag: string, header: string | undefined): boolean {
   return tags.includes(tag) || tags.includes('*')
 }
 
-async function closestPeers(c: EdgeContext, { key: target }: ParsedKey): Promise<Response> {
+async function closestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
-  const answer = await handleRequest(c, { kind: 'closest', target, limit })
+  const answer = await handleRequest(c, { kind: 'closest', target: key, limit })
   if (answer.kind !== 'closest') {
     return refuseAnswer(c, answer)
   }
 
-  const peers = answer.records.map(({ key, bytes }) => ({
-    id: peerIdText(key),
-    record: toBase64url(bytes),
+  const peers = answer.records.map((entry) => ({
+    id: peerIdText(entry.key),
+    record: toBase64url(entry.bytes),
   }))
 
   return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
@@ -335,6 +343,7 @@ async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Respon
   return c.json(body)
 }
 
+/** Sends a write on behalf of the peer that the request's pass was issued to. */
 async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   const { subject } = c.get('pass')
   const answer = await handleRequest(c, query, subject)

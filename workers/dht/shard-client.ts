@@ -64,20 +64,25 @@ export function queryShards(
     requests[index]?.kind === 'provide' ||
     (answer.kind === 'stored' && answer.isNew)
 
-  if (cost.rows === 0) {
+  const isReadOnly = cost.rows === 0
+  if (isReadOnly) {
     return execute()
   }
 
   return paidWrite(c, cost, execute, (answers) => answers.some(mayHaveWritten))
 }
 
+/**
+ * Asks one site after another until all requests are settled. A site is one region's copy of the
+ * DHT.
+ */
 async function querySites(
   c: EdgeContext,
   sites: readonly ShardSite[],
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const leaves = trees.of(c.get('network'), sites)
-  const query = new RegionQuery(leaves, requests)
+  const siteTrees = trees.of(c.get('network'), sites)
+  const query = new RegionQuery(siteTrees, requests)
 
   let answers = query.answers()
   while (answers === undefined) {
@@ -85,9 +90,9 @@ async function querySites(
     answers = query.answers()
   }
 
-  for (const { site, requests: writes } of query.behind()) {
-    const copying = new ShardQuery(leaves[site] as ShardTreeCache, writes)
-    c.executionCtx.waitUntil(replicate(c, sites[site] as ShardSite, copying))
+  for (const copies of query.pendingCopies()) {
+    const copying = new ShardQuery(siteTrees[copies.site] as ShardTreeCache, copies.requests)
+    c.executionCtx.waitUntil(replicate(c, sites[copies.site] as ShardSite, copying))
   }
 
   return answers
@@ -119,6 +124,10 @@ async function runRound(
   }
 }
 
+/**
+ * Resolves to undefined if the call failed, so that the query can retry it. Only an exhausted quota
+ * is thrown.
+ */
 async function callShard(
   c: EdgeContext,
   { region, hint }: ShardSite,
@@ -136,6 +145,7 @@ async function callShard(
     }
 
     const answers = await execute(requests)
+    // The write may be a new announcement, which the shared list of peers would lack.
     if (requests.some(({ kind }) => kind === 'put')) {
       peerLists.delete(name)
     }
@@ -160,18 +170,21 @@ async function queryClosest(
   request: Extract<ShardRequest, { kind: 'closest' }>,
   execute: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
 ): Promise<readonly ShardAnswer[]> {
-  let ownAnswers: readonly ShardAnswer[] | undefined
+  let freshAnswers: readonly ShardAnswer[] | undefined
   const load = async () => {
-    ownAnswers = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
-    return { atMs: Date.now(), value: ownAnswers[0] }
+    freshAnswers = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
+    return { atMs: Date.now(), value: freshAnswers[0] }
   }
 
   const shared = await peerLists.get(name, PEER_LISTS_SHARED_MS, load).catch((error: unknown) => {
     peerLists.delete(name) // The query retries a failed call, which must then reach the shard.
     throw error
   })
-  if (ownAnswers !== undefined) {
-    return ownAnswers
+
+  // If this request did the loading, the answer is for its own target. An answer that another
+  // request loaded is valid here only if it lists all peers of the shard.
+  if (freshAnswers !== undefined) {
+    return freshAnswers
   }
 
   const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX

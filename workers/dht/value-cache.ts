@@ -11,9 +11,9 @@ import type { Key } from '../../protocol/dht/types.ts'
  * After an error, the data centre's cache is bypassed for this long. Some deployments have no
  * cache, and trying it on every request would waste time.
  */
-const DHT_CACHE_ABSENT_MS = 60_000
+const BYPASS_MS = 60_000
 
-const EXPIRES_AT = 'X-Expires-At'
+const EXPIRES_AT_HEADER = 'X-Expires-At'
 /**
  * If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is
  * bypassed until this time.
@@ -42,14 +42,14 @@ export async function readCachedValue(
       return undefined
     }
 
-    const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
+    const expiresAtMs = Number(response.headers.get(EXPIRES_AT_HEADER))
     const bytes = new Uint8Array(await response.arrayBuffer())
-    const isUsable =
-      expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+    const isValue = bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+    const isUsable = isValue && expiresAtMs > nowMs
 
     return isUsable ? { kind: 'record', expiresAtMs, bytes } : undefined
   } catch {
-    bypassUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+    bypassUntilMs = nowMs + BYPASS_MS
     return undefined
   }
 }
@@ -65,17 +65,18 @@ export function cacheValue(
   nowMs: number,
 ): Promise<void> | undefined {
   const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
-  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < bypassUntilMs) {
+  const isValue = record.bytes[0] === VALUE_TAG
+  if (!isValue || secondsLeft < 1 || nowMs < bypassUntilMs) {
     return undefined
   }
 
   const headers = {
     'Cache-Control': `public, max-age=${secondsLeft}`,
-    [EXPIRES_AT]: `${record.expiresAtMs}`,
+    [EXPIRES_AT_HEADER]: `${record.expiresAtMs}`,
   }
   const response = new Response(record.bytes.slice(), { headers })
 
   return caches.default.put(valueCacheUrl(network, key), response).catch(() => {
-    bypassUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+    bypassUntilMs = nowMs + BYPASS_MS
   })
 }

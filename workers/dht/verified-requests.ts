@@ -19,11 +19,11 @@ import { cacheValue, readCachedValue } from './value-cache.ts'
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's
  * memory.
  */
-const DHT_HOT_BYTES_MAX = 8 * MIB
+const RECENT_BYTES_MAX = 8 * MIB
 /** How long names and announcements stay in the isolate's cache. */
-const DHT_FRESH_MS = 5_000
+const RECENT_SIGNED_MS = 5_000
 /** Shared by all requests of this isolate. */
-const recentRecords = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
+const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
@@ -69,13 +69,14 @@ export async function withSource(c: EdgeContext, request: ShardRequest): Promise
     return request
   }
 
+  // Only these two kinds count against the writer's address. The others count against its peer.
   const { kind } = request.record
   if (kind !== 'announcement' && kind !== 'ipns') {
     return request
   }
 
-  const hash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
-  return { ...request, source: hash && encodeSource(hash, region) }
+  const addressHash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
+  return { ...request, source: addressHash && encodeSource(addressHash, region) }
 }
 
 async function get(
@@ -83,10 +84,10 @@ async function get(
   query: DhtRequest & { readonly kind: 'get' },
 ): Promise<DhtAnswer> {
   const network = c.get('network')
-  const name = toCacheKey(network, query)
+  const cacheKey = toCacheKey(network, query)
   const nowMs = Date.now()
 
-  const known = recentRecords.get(name, nowMs)
+  const known = recentRecords.get(cacheKey, nowMs)
   if (known !== undefined) {
     return known
   }
@@ -100,8 +101,9 @@ async function get(
     return answer
   }
 
-  recentRecords.keep(name, answer, Date.now())
+  recentRecords.keep(cacheKey, answer, Date.now())
 
+  // A record that came from a shard goes into the data centre's cache, after the response.
   const caching =
     cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
   if (caching !== undefined) {
@@ -113,5 +115,6 @@ async function get(
 
 async function queryShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
   const [answer] = await queryShards(c, [request])
+  // Redirects are followed by `queryShards`, so `moved` never reaches a route.
   return answer === undefined || answer.kind === 'moved' ? FAILED : answer
 }

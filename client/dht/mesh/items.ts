@@ -35,15 +35,16 @@ export async function verifyItem(
     return typeof record === 'string' ? undefined : recordToItem(record, nowMs)
   }
 
-  const read = readProvidedKey(bytes)
-  if (read === undefined || !equalBytes(read.provided.key, key)) {
+  const entry = readProvidedKey(bytes)
+  if (entry === undefined || !equalBytes(entry.provided.key, key)) {
     return undefined
   }
 
-  const head = await verifyProvidedKey(suite, read.head.bytes, read.provided, nowMs)
-  return typeof head === 'string' ? undefined : providedKeyToItem(head, read.provided)
+  const head = await verifyProvidedKey(suite, entry.head.bytes, entry.provided, nowMs)
+  return typeof head === 'string' ? undefined : providedKeyToItem(head, entry.provided)
 }
 
+/** A value has no version, because it never changes, and its lifetime starts when it is stored. */
 export function recordToItem(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
   const { bytes } = record
   if (record.kind === 'value') {
@@ -56,6 +57,7 @@ export function recordToItem(record: Verified<StoredRecord>, nowMs: number): Ver
   return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
 }
 
+/** Converts one key of a provider list, together with the signed head that vouches for it. */
 export function providedKeyToItem(
   head: Verified<ProvidedHead>,
   provided: ProvidedKey,

@@ -1,6 +1,9 @@
 // Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh
 // machine, exchanges hellos with connected peers, and verifies records. The DHT queries the mesh
 // alongside the edge, and relies on the mesh alone while no edge is reachable.
+//
+// A "neighbour" is a connected peer whose hello has proved its node id. An "item" is a record or a
+// provider entry, which the machine treats alike.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -85,18 +88,21 @@ export function openMesh(waypost: Waypost): Mesh {
 
 export class Mesh implements DhtSource {
   readonly #host: FeatureHost
+  /** Opens our handle on the connection pool, which keeps links to chosen peers open. */
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
-  readonly #connected = new Set<PeerId>()
+  readonly #connectedPeers = new Set<PeerId>()
   /** The machine identifies each neighbour by a number, which is never reused. */
   readonly #neighbourByPeer = new Map<PeerId, number>()
   readonly #peerByNeighbour = new Map<number, PeerId>()
   #lastNeighbour = 0
-  readonly #lookups = new Map<number, (result: LookupResult) => void>()
-  #lastLookup = 0
+  readonly #lookupResolvers = new Map<number, (result: LookupResult) => void>()
+  #lastLookupId = 0
+  /** This field, the machine and its runner are set once the node id is ready. */
   #node: LocalNode | undefined
-  #beginning = Promise.resolve()
+  #starting = Promise.resolve()
   #machine: MeshNode | undefined
   #runner: MachineRunner<MeshInput, MeshEffect> | undefined
+  /** Stays undefined on a platform that cannot make direct connections. */
   #discovery: PeerDiscovery | undefined
 
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
@@ -110,8 +116,8 @@ export class Mesh implements DhtSource {
 
   /** Loads or generates this client's node id, and then sends a hello to every connected peer. */
   begin(): Promise<void> {
-    this.#beginning = this.#begin()
-    return this.#beginning
+    this.#starting = this.#begin()
+    return this.#starting
   }
 
   async #begin(): Promise<void> {
@@ -136,7 +142,8 @@ export class Mesh implements DhtSource {
       discovery?.begin(holder)
     }
 
-    for (const peer of this.#connected) {
+    // These peers connected before we had a node id to greet them with.
+    for (const peer of this.#connectedPeers) {
       this.#sendHello(peer, { wantsAnswer: true })
     }
   }
@@ -147,7 +154,7 @@ export class Mesh implements DhtSource {
    */
   async nodeClaim(): Promise<NodeClaim | undefined> {
     // A failure is reported by the caller of `begin`.
-    await withDeadline(this.#beginning, MESH_NODE_ID_WAIT_MS).catch(() => {})
+    await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS).catch(() => {})
     return this.#node?.claim
   }
 
@@ -160,23 +167,23 @@ export class Mesh implements DhtSource {
     this.#runner?.stop()
     this.#discovery?.close()
 
-    for (const settle of this.#lookups.values()) {
+    for (const settle of this.#lookupResolvers.values()) {
       settle(EMPTY_RESULT)
     }
 
-    this.#lookups.clear()
+    this.#lookupResolvers.clear()
   }
 
   // ---- neighbours -------------------------------------------------------------------------------
 
   peerChanged(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
-      this.#connected.add(peer)
+      this.#connectedPeers.add(peer)
       if (!this.#neighbourByPeer.has(peer)) {
         this.#sendHello(peer, { wantsAnswer: true })
       }
     } else {
-      this.#connected.delete(peer)
+      this.#connectedPeers.delete(peer)
       this.#removeNeighbour(peer)
     }
   }
@@ -240,7 +247,7 @@ export class Mesh implements DhtSource {
 
     // The peer may have disconnected while its node id was being checked. It will send a new hello
     // when it reconnects.
-    if (!this.#connected.has(peer)) {
+    if (!this.#connectedPeers.has(peer)) {
       return this.#host.report.dropped('unknown-peer')
     }
 
@@ -261,12 +268,13 @@ export class Mesh implements DhtSource {
 
   // ---- queries ----------------------------------------------------------------------------------
 
+  /** Resolves to undefined, meaning no answer, if the node has no neighbours or is too busy. */
   async query(
     request: SourceRequest,
     signal: AbortSignal,
     isThorough = false,
   ): Promise<DhtAnswer | undefined> {
-    if (this.status.neighbours === 0 || this.#lookups.size >= MESH_LOOKUPS_MAX) {
+    if (this.status.neighbours === 0 || this.#lookupResolvers.size >= MESH_LOOKUPS_MAX) {
       return undefined
     }
 
@@ -298,15 +306,16 @@ export class Mesh implements DhtSource {
     return this.#lookUp((lookup) => ({ kind: 'find', lookup, wanted, key, thorough }), signal)
   }
 
+  /** Starts a lookup in the machine and awaits its result. Cancels it if the signal is aborted. */
   async #lookUp(
     createInput: (lookup: number) => MeshInput,
     signal: AbortSignal,
   ): Promise<LookupResult> {
     signal.throwIfAborted()
 
-    const lookup = ++this.#lastLookup
+    const lookup = ++this.#lastLookupId
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
-    this.#lookups.set(lookup, resolve)
+    this.#lookupResolvers.set(lookup, resolve)
 
     try {
       // The machine throws if too many lookups are running. The `finally` block must then remove
@@ -314,7 +323,8 @@ export class Mesh implements DhtSource {
       this.#runner?.dispatch(createInput(lookup))
       return await orAborted(promise, signal)
     } finally {
-      if (this.#lookups.delete(lookup)) {
+      const isUnfinished = this.#lookupResolvers.delete(lookup)
+      if (isUnfinished) {
         this.#runner?.dispatch({ kind: 'cancel', lookup })
       }
     }
@@ -394,6 +404,7 @@ export class Mesh implements DhtSource {
     try {
       this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
     } catch (error) {
+      // A RangeError means that the node already republishes as many items as it can.
       if (!(error instanceof RangeError)) {
         throw error
       }
@@ -419,8 +430,8 @@ export class Mesh implements DhtSource {
         return
 
       case 'done': {
-        const settle = this.#lookups.get(effect.lookup)
-        this.#lookups.delete(effect.lookup)
+        const settle = this.#lookupResolvers.get(effect.lookup)
+        this.#lookupResolvers.delete(effect.lookup)
         return settle?.(effect.result)
       }
 

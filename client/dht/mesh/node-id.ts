@@ -1,5 +1,7 @@
 // This client's node id in the mesh, and the messages that carry its proof of work. The proof is
 // valid for a week and is stored, so that it does not have to be recomputed on every page load.
+//
+// An "era" is the number of the week, and a "claim" is an era together with its proof of work.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
@@ -17,7 +19,7 @@ import {
 import type { Storage } from '../../core/index.ts'
 import { solve } from '../../core/internals.ts'
 
-const STORED_AS = 'claim'
+const STORAGE_KEY = 'claim'
 const CLAIM: t.Codec<NodeClaim> = t.record({
   era: t.u32,
   proofOfWork: t.bytes(NODE_PROOF_OF_WORK_BYTES),
@@ -46,7 +48,7 @@ export async function loadLocalNode(
   signal: AbortSignal,
 ): Promise<LocalNode> {
   // Storage is only a cache here, so a failure just means repeating the proof of work.
-  const stored = await storage.get(STORED_AS).catch(() => undefined)
+  const stored = await storage.get(STORAGE_KEY).catch(() => undefined)
   const cached = stored && t.tryDecode(CLAIM, stored)
   if (cached?.era === eraAt(dateMs)) {
     const id = await verifyNodeClaim(hash, peer, cached, dateMs)
@@ -59,7 +61,7 @@ export async function loadLocalNode(
   const puzzle = await nodePuzzle(hash, peer, era)
   const proofOfWork = await solve(puzzle, { signal })
   const claim = { era, proofOfWork }
-  await storage.commit(new Map([[STORED_AS, t.encode(CLAIM, claim)]])).catch(() => {})
+  await storage.commit(new Map([[STORAGE_KEY, t.encode(CLAIM, claim)]])).catch(() => {})
 
   return { id: await nodeId(hash, peer, claim), claim }
 }

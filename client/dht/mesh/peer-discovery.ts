@@ -1,17 +1,17 @@
 // Hosts the discovery machine (protocol/dht/mesh/discovery), which finds other mesh nodes in hidden
 // rooms and decides which of them to stay connected to.
+//
+// Each room is identified by `bits`, the prefix that the node ids of its members share. The
+// "holder" is our handle on the connection pool, which keeps a link open for as long as we hold it.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import {
-  type DiscoveryEffect,
-  type DiscoveryInput,
-  DiscoveryMachine,
-  neighbourhoodRoom,
-} from '../../../protocol/dht/mesh/discovery/machine.ts'
+import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
+import { neighbourhoodRoom } from '../../../protocol/dht/mesh/discovery/room-names.ts'
 import type { Bits } from '../../../protocol/dht/mesh/discovery/room-view.ts'
+import type { DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
   type Endpoint,
@@ -37,7 +37,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, Meeting>()
   /** The connections whose links the mesh is keeping open. */
-  readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; isGreeted: boolean }>()
+  readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; hasSentHello: boolean }>()
   #holder: Holder | undefined
 
   constructor(host: FeatureHost, node: LocalNode) {
@@ -66,6 +66,7 @@ export class PeerDiscovery implements HolderListener {
     return this.#machine.neighbourhood
   }
 
+  /** Called when the mesh needs neighbours in these empty buckets of its routing table. */
   wanted(buckets: readonly number[]): void {
     this.#runner.dispatch({ kind: 'wanted', buckets })
   }
@@ -77,7 +78,7 @@ export class PeerDiscovery implements HolderListener {
   linked(peer: PeerId, node: Uint8Array): void {
     const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
-      this.#heldLinks.set(peer, { endpoint: link.endpoint, isGreeted: true })
+      this.#heldLinks.set(peer, { endpoint: link.endpoint, hasSentHello: true })
       this.#holder?.hold(link.endpoint)
     }
 
@@ -100,12 +101,15 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'failed', peer })
   }
 
+  /** Called by the pool when the state of a held link changes. */
   changed({ id }: Endpoint, state: 'up' | 'suspected' | 'failed'): void {
     const held = this.#heldLinks.get(id)
     if (state === 'failed') {
       this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
-    } else if (held?.isGreeted === false) {
+    } else if (held?.hasSentHello === false) {
+      // The link works, but the peer has yet to send its hello. When it does, `linked` replaces the
+      // entry.
       setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => {
         const isStillWaiting = this.#heldLinks.get(id) === held
         if (isStillWaiting) {
@@ -115,6 +119,7 @@ export class PeerDiscovery implements HolderListener {
     }
   }
 
+  /** Called by the pool when it is full, to choose the link to close. */
   leastUseful(endpoints: readonly Endpoint[]): Endpoint | undefined {
     const peer = this.#machine.leastUseful(endpoints.map(({ id }) => id))
     return endpoints.find(({ id }) => id === peer)
@@ -148,7 +153,7 @@ export class PeerDiscovery implements HolderListener {
       return this.#runner.dispatch({ kind: 'failed', peer })
     }
 
-    this.#heldLinks.set(peer, { endpoint, isGreeted: false })
+    this.#heldLinks.set(peer, { endpoint, hasSentHello: false })
     this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
   }
 
@@ -167,6 +172,7 @@ export class PeerDiscovery implements HolderListener {
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
+        // A peer with several tabs is gone only when its last tab has left.
         if (room.endpointOf(id) === undefined) {
           this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
         }

@@ -47,6 +47,7 @@ export function encodeWant({ code, digest }: BlockName): Uint8Array<ArrayBuffer>
   return new Writer(WANT_BYTES).u8(KIND.want).u8(code).bytes(digest).done()
 }
 
+/** Encodes the kind and length of a `block` frame. The block's bytes are written separately. */
 export function encodeBlockHead(length: number): Uint8Array<ArrayBuffer> {
   return new Writer(BLOCK_HEAD_BYTES).u8(KIND.block).u32(length).done()
 }
@@ -59,6 +60,10 @@ export type BlockAnswer =
   | { readonly kind: 'block'; readonly bytes: Uint8Array }
   | { readonly kind: 'missing' }
 export type FrameProblem = 'malformed' | 'too-large'
+
+export function isFrameProblem(result: readonly unknown[] | FrameProblem): result is FrameProblem {
+  return typeof result === 'string'
+}
 
 /**
  * Returns a function that takes the next chunk of a stream and returns the frames that the chunk
@@ -95,7 +100,8 @@ export function createWantReader() {
 
 /** Returns the length of the frame, or undefined if more of its header is needed. */
 function wantLength([kind, code]: Uint8Array): number | undefined {
-  if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) {
+  const hasUnknownHash = code !== undefined && !isHashCode(code)
+  if (kind !== KIND.want || hasUnknownHash) {
     badValue()
   }
 
@@ -112,6 +118,7 @@ export function createAnswerReader() {
   })
 }
 
+/** Like `wantLength`. Throws before a block that is too large has been buffered. */
 function answerLength(header: Uint8Array): number | undefined {
   if (header[0] === KIND.missing) {
     return 1

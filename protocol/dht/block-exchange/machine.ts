@@ -20,7 +20,9 @@ import type { DhtDrop } from '../types.ts'
 
 /** Blocks and peers are identified by strings that the host chooses. */
 export type ExchangeInput =
+  /** The reader needs this block. */
   | { readonly kind: 'want'; readonly block: string }
+  /** This peer claims to have the content. */
   | { readonly kind: 'provider'; readonly peer: string }
   /** The search for more providers has finished. */
   | { readonly kind: 'searched' }
@@ -28,6 +30,7 @@ export type ExchangeInput =
   | { readonly kind: 'progress'; readonly peer: string }
   /** The block arrived and was verified. */
   | { readonly kind: 'received'; readonly peer: string; readonly block: string }
+  /** The peer does not have the block. */
   | { readonly kind: 'missing'; readonly peer: string; readonly block: string }
   /** The peer sent a corrupt block or a malformed frame. No more blocks are requested from it. */
   | { readonly kind: 'misbehaved'; readonly peer: string; readonly reason: DhtDrop }
@@ -36,6 +39,7 @@ export type ExchangeInput =
   | { readonly kind: 'wake' }
 
 export type ExchangeEffect =
+  /** The host should open a stream to the peer. */
   | { readonly kind: 'open'; readonly peer: string }
   | { readonly kind: 'request'; readonly peer: string; readonly block: string }
   /** The host should reset the stream, because the peer has stalled or sent invalid data. */
@@ -74,12 +78,18 @@ export const EXCHANGE_TRIES_MAX = 4
 
 interface Provider {
   readonly peer: string
+  /**
+   * `backing-off`: there is no stream, which is also how a new provider starts. `dropped`: the peer
+   * misbehaved or failed too often, and is never asked again.
+   */
   state: 'backing-off' | 'open' | 'dropped'
   /** The peer is not tried again before this time. */
   retryAtMs: number
+  /** Number of streams that have failed since the peer last delivered a block. */
   failures: number
   /** Outstanding requests in the order they were sent, each with the time it was sent. */
   readonly requested: Map<string, number>
+  /** Blocks that the peer says it does not have. */
   readonly missing: Set<string>
   lastProgressAtMs: number
 }
@@ -91,8 +101,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
-  #hasSearched = false
-  #hasStartedSearch = false
+  /** The one search for more providers that a download may make. */
+  #search: 'not-started' | 'running' | 'finished' = 'not-started'
   #effects: ExchangeEffect[] = []
   #wakeAtMs = NEVER
 
@@ -102,7 +112,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   receive(input: ExchangeInput, nowMs: number): readonly ExchangeEffect[] {
     this.#effects = []
-    this.#receive(input, nowMs)
+    this.#applyInput(input, nowMs)
 
     // Progress on a stream only postpones its stall timeout, so no request has to be reassigned.
     if (input.kind !== 'progress') {
@@ -113,7 +123,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return this.#effects
   }
 
-  #receive(input: ExchangeInput, nowMs: number): void {
+  #applyInput(input: ExchangeInput, nowMs: number): void {
     switch (input.kind) {
       case 'want':
         this.#wanted.add(input.block)
@@ -121,7 +131,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       case 'provider':
         return this.#addProvider(input.peer)
       case 'searched':
-        this.#hasSearched = true
+        this.#search = 'finished'
         return
       case 'wake':
         return this.#closeStalled(nowMs)
@@ -208,7 +218,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   #assignRequests(nowMs: number): void {
     for (const provider of this.#providers.values()) {
-      this.#open(provider, nowMs)
+      this.#openIfDue(provider, nowMs)
     }
 
     // Hand out requests round-robin, so that the first peer does not get all of them.
@@ -229,7 +239,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * Opens a stream only while blocks are still needed, because even an idle stream counts against
    * the provider's limit on streams.
    */
-  #open(provider: Provider, nowMs: number): void {
+  #openIfDue(provider: Provider, nowMs: number): void {
     if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) {
       return
     }
@@ -243,6 +253,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     this.#emit({ kind: 'open', peer: provider.peer })
   }
 
+  /** Returns true if the provider had room for a request and there was a block to ask it for. */
   #requestOne(provider: Provider, nowMs: number): boolean {
     if (provider.state !== 'open' || provider.requested.size >= EXCHANGE_WINDOW) {
       return false
@@ -253,6 +264,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       return false
     }
 
+    // The time that a peer spent idle does not count towards its stall timeout.
     if (provider.requested.size === 0) {
       provider.lastProgressAtMs = nowMs
     }
@@ -262,6 +274,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return true
   }
 
+  /** Returns the first block that no peer has been asked for, or else the first overdue one. */
   #chooseBlock(provider: Provider, nowMs: number): string | undefined {
     let overdue: string | undefined
     for (const block of this.#wanted) {
@@ -269,15 +282,15 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         continue
       }
 
-      const others = this.#requestTimes(block)
-      if (others.length === 0) {
+      const requestTimes = this.#requestTimes(block)
+      if (requestTimes.length === 0) {
         return block
       }
 
       // A block that is already requested from one peer is requested a second time only from an
       // idle peer.
-      const [sinceMs = NEVER] = others
-      const isOverdue = others.length === 1 && nowMs >= sinceMs + EXCHANGE_STEAL_MS
+      const [sinceMs = NEVER] = requestTimes
+      const isOverdue = requestTimes.length === 1 && nowMs >= sinceMs + EXCHANGE_STEAL_MS
       if (isOverdue && isIdle(provider)) {
         overdue ??= block
       }
@@ -286,13 +299,14 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return overdue
   }
 
+  /** Returns when each outstanding request for the block was sent. */
   #requestTimes(block: string): readonly number[] {
     return [...this.#providers.values()].flatMap(({ requested }) => requested.get(block) ?? [])
   }
 
   /** Fails the blocks that no known peer can supply, after searching once for more providers. */
   #failUnavailable(): void {
-    if (this.#hasStartedSearch && !this.#hasSearched) {
+    if (this.#search === 'running') {
       return
     }
 
@@ -303,8 +317,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         continue
       }
 
-      if (!this.#hasSearched) {
-        this.#hasStartedSearch = true
+      if (this.#search === 'not-started') {
+        this.#search = 'running'
         return this.#emit({ kind: 'search' })
       }
 
@@ -329,7 +343,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       atMs = Math.min(atMs, stalledAtMs(provider))
 
       if (hasIdleProvider && provider.requested.size > 0) {
-        atMs = Math.min(atMs, this.#stealAtMs(provider))
+        atMs = Math.min(atMs, this.#secondRequestAtMs(provider))
       }
     }
 
@@ -340,7 +354,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * Returns the time at which this peer's oldest outstanding block may also be requested from an
    * idle peer.
    */
-  #stealAtMs({ requested }: Provider): number {
+  #secondRequestAtMs({ requested }: Provider): number {
     for (const [block, sinceMs] of requested) {
       const canIdlePeerHelp = [...this.#providers.values()].some(
         (other) => isIdle(other) && !other.missing.has(block),

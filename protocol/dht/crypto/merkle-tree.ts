@@ -26,7 +26,7 @@ let sha256: Sha256Block | undefined
 /** Returns SHA-256(LEAF ‖ left) for a leaf, and SHA-256(NODE ‖ left ‖ right) for an inner node. */
 function hashNode(left: Uint8Array, right?: Uint8Array): Uint8Array {
   const length = right ? 1 + 2 * HASH_BYTES : 1 + HASH_BYTES
-  const padded = right ? 2 * BLOCK_BYTES : BLOCK_BYTES
+  const paddedLength = right ? 2 * BLOCK_BYTES : BLOCK_BYTES
 
   input.fill(0)
   input[0] = right ? NODE : LEAF
@@ -38,10 +38,10 @@ function hashNode(left: Uint8Array, right?: Uint8Array): Uint8Array {
 
   // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
   input[length] = 0x80
-  view.setUint32(padded - 4, 8 * length)
+  view.setUint32(paddedLength - 4, 8 * length)
 
   sha256 ??= sha256Block()
-  for (let offset = 0; offset < padded; offset += BLOCK_BYTES) {
+  for (let offset = 0; offset < paddedLength; offset += BLOCK_BYTES) {
     for (let i = 0; i < BLOCK_BYTES / 4; i++) {
       sha256.w[i] = view.getInt32(offset + 4 * i)
     }
@@ -72,18 +72,19 @@ export function buildMerkleTree(keys: readonly Uint8Array[]): Tree {
   const levels = [level]
 
   while (level.length > 1) {
-    const above: Uint8Array[] = []
+    const parents: Uint8Array[] = []
     for (let i = 0; i < level.length; i += 2) {
       const left = level[i] as Uint8Array
       const right = level[i + 1]
-      above.push(right === undefined ? left : hashNode(left, right))
+      parents.push(right === undefined ? left : hashNode(left, right))
     }
 
-    level = above
+    level = parents
     levels.push(level)
   }
 
   const path = (index: number) => {
+    // Halving an index gives the parent's. A node that moved up unchanged has no sibling to add.
     const siblings = levels.flatMap((nodes, height) => nodes[siblingIndex(index >> height)] ?? [])
     return concat(siblings)
   }
@@ -102,13 +103,15 @@ export function isInTree(
   index: number,
   path: Uint8Array,
 ): boolean {
-  if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count) {
+  const isValidIndex = Number.isInteger(index) && index >= 0 && index < count
+  if (key.length !== HASH_BYTES || !isValidIndex) {
     return false
   }
 
   let node = hashNode(key)
   let offset = 0
 
+  // Climb from the leaf to the root. `width` is the number of nodes on the current level.
   for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {
     const hasSibling = siblingIndex(position) < width
     if (!hasSibling) {
@@ -122,8 +125,10 @@ export function isInTree(
       return false
     }
 
-    node = position % 2 === 1 ? hashNode(sibling, node) : hashNode(node, sibling)
+    const isRightChild = position % 2 === 1
+    node = isRightChild ? hashNode(sibling, node) : hashNode(node, sibling)
   }
 
-  return offset === path.length && equalBytes(node, root)
+  const hasUsedWholePath = offset === path.length
+  return hasUsedWholePath && equalBytes(node, root)
 }

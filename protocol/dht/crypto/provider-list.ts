@@ -1,6 +1,6 @@
 // Signs and verifies provider lists. A single signature covers the Merkle root of all keys in a
 // list. The edge receives and verifies the whole list, while a reader only needs one key and its
-// Merkle path.
+// Merkle path. The signed part of a list, which is everything except the keys, is its "head".
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
@@ -128,6 +128,7 @@ export async function verifyProvidedHead(
   return head === undefined ? 'malformed' : verifyParsedHead(suite, head, nowMs)
 }
 
+/** Returns true if the key's Merkle path leads to the root that the head signs. */
 export function isProvided(
   head: Verified<ProvidedTree>,
   { key, index, path }: ProvidedKey,
@@ -135,6 +136,7 @@ export function isProvided(
   return isInTree(head, key, index, path)
 }
 
+/** Verifies a head, and that its list contains the key. */
 export async function verifyProvidedKey(
   suite: VerifyingSuite,
   head: Uint8Array,
@@ -149,6 +151,7 @@ export async function verifyProvidedKey(
   return isProvided(verified, provided) ? verified : 'wrong-key'
 }
 
+/** Checks the head's lifetime and signature, and derives its signer's PeerId. */
 async function verifyParsedHead(
   { hash, signatures }: VerifyingSuite,
   { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ParsedHead,

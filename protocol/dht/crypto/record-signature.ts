@@ -13,7 +13,9 @@ import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.
 import { computeDigest } from './digest.ts'
 import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
 
-// ---- keys of names (a value's key is its digest, and an announcement's key is the PeerId)
+// ---- keys
+//
+// Only names need a derivation. A value's key is its digest, and an announcement's is the PeerId.
 
 /**
  * Returns the DHT key of a name. Anyone who knows the owner and the salt can look the name up, but
@@ -28,8 +30,7 @@ export function ipnsKey(hash: Hash, name: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(IPNS, name)
 }
 
-// ---- lifetimes (a record is valid from slightly before its creation time, to allow for clock
-// skew, until its TTL ends)
+// ---- lifetimes
 
 type TtlKind = keyof typeof DHT_TTL_SECONDS_MAX
 
@@ -42,6 +43,10 @@ interface Times {
   readonly ttlSeconds: number
 }
 
+/**
+ * A record is valid from slightly before its creation time, to allow for clock skew, until its TTL
+ * ends.
+ */
 export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs: number): boolean {
   if (!isValidTtl(kind, ttlSeconds)) {
     return false
@@ -49,6 +54,8 @@ export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs
 
   return createdMs <= nowMs + DHT_AHEAD_MS && createdMs + ttlSeconds * 1_000 > nowMs
 }
+
+// ---- signing and verifying
 
 export type VerifyingSuite = {
   readonly hash: Hash
@@ -87,7 +94,8 @@ export async function verifyRecord(
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   const bytesMax = recordBytesMax(bytes)
-  if (bytesMax > 0 && bytes.length > bytesMax) {
+  const isKnownKind = bytesMax > 0
+  if (isKnownKind && bytes.length > bytesMax) {
     return 'too-large'
   }
 
@@ -103,6 +111,7 @@ export async function verifyRecord(
     return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'
   }
 
+  // A value has no signature. Its key is its digest.
   if (parsed.kind === 'value') {
     const { code, ttlSeconds, value } = parsed
     if (!isValidTtl('value', ttlSeconds)) {
@@ -117,6 +126,7 @@ export async function verifyRecord(
     return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
   }
 
+  // What remains is a name or an announcement, whose key is derived from its signer.
   if (parsed.kind === 'announcement' && tryDecodeAnnouncement(parsed.value) === undefined) {
     return 'malformed'
   }

@@ -1,5 +1,6 @@
-// Limits that several parts of the mesh share: how far and for how long requests travel, what a
-// node stores, and what it accepts from neighbours.
+// The limits of the mesh, the peer-to-peer half of the DHT: how far and for how long requests
+// travel, what a node stores, and what it accepts from neighbours. A lookup sends its request along
+// several "paths", each of which starts at a different neighbour.
 
 /**
  * Maximum number of hops that a request may travel. Requests need five hops in a mesh of 10,000
@@ -36,3 +37,71 @@ export const MESH_NODES_MAX = 20
  * each other.
  */
 export const MESH_NEAREST_WANTED = 4
+
+// ---- lookups that this node starts
+
+/**
+ * Number of detours allowed when storing a record. Every node on the path that is near the key
+ * keeps a copy.
+ */
+export const MESH_STORE_DETOURS = 4
+/**
+ * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS
+ * detours left, a node that gets an empty answer tries another neighbour too.
+ */
+export const MESH_DETOURS_THOROUGH = 3
+/** Number of parallel paths that a lookup starts with. This is one more than Kademlia's alpha. */
+export const MESH_PATHS = 4
+/**
+ * Maximum number of paths per lookup, which is one for each of a client's links. A lookup may need
+ * all of them: if 20% of the nodes are malicious, two thirds of all five-hop paths fail. Paths also
+ * fail when they reach a node that has already forwarded the same lookup.
+ */
+export const MESH_PATHS_MAX = 20
+/**
+ * Number of parallel paths that a write starts with. Each begins at a different neighbour and
+ * leaves its own chain of copies.
+ */
+export const MESH_STORE_PATHS = 4
+/**
+ * Maximum number of copies credited to one path: one at its end and one per detour. The cap is
+ * needed because malicious nodes can claim any number.
+ */
+export const MESH_COPIES_OF_PATH = 5
+/**
+ * Maximum number of records that are republished at the same time, so that the node has capacity
+ * left for other work.
+ */
+export const MESH_PUBLISHING_MAX = 4
+
+// ---- forwarding requests
+
+/**
+ * Each node subtracts this margin from the timeout that it passes on, to leave time for its own
+ * answer to travel back.
+ */
+export const MESH_HOP_MS = 250
+/**
+ * A request that has less than this time left is not forwarded, because no answer could come back
+ * in time.
+ */
+export const MESH_HOP_MS_MIN = 50
+/**
+ * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining
+ * hops, and then tries a second neighbour. As a result, nodes near the end of the path retry first,
+ * while earlier nodes are still waiting.
+ */
+export const MESH_SILENCE_MS = 150
+/**
+ * Maximum number of neighbours that a node tries for one request, including those that refuse at
+ * once.
+ */
+export const MESH_TRIES_MAX = 4
+/** Number of lookup ids that a node remembers, so that it forwards each lookup only once. */
+export const MESH_SEEN_MAX = 1_024
+/**
+ * Maximum number of records that a node verifies for its neighbours at the same time. A
+ * verification takes about 2 ms. Beyond this, writes are refused as `busy` and records in answers
+ * are ignored.
+ */
+export const MESH_VERIFYING_MAX = 32

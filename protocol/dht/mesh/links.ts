@@ -1,5 +1,7 @@
 // Keeps the routing table up to date as links open, close or stop responding, and tells the host
 // which additional links the mesh needs.
+//
+// A link that the routing table has no room for is reported as `spare`, and the host may close it.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -64,7 +66,7 @@ export class MeshLinks {
       throw new RangeError(`${candidate.neighbour} is already linked`)
     }
 
-    this.#add(candidate, nowMs)
+    this.#addOrWait(candidate, nowMs)
     this.#scheduleRefresh(nowMs)
   }
 
@@ -90,7 +92,7 @@ export class MeshLinks {
       this.#pings.delete(token)
 
       if (candidate !== undefined) {
-        this.#add(candidate, nowMs)
+        this.#addOrWait(candidate, nowMs)
       }
     }
 
@@ -107,9 +109,11 @@ export class MeshLinks {
     this.#pings.delete(token)
 
     const roundTripMs = nowMs - ping.sentAtMs
+    // Average the new measurement with the previous estimate.
     entry.roundTripMs =
       entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
 
+    // The neighbour is alive and keeps its place, so the peer that was waiting is not needed.
     if (ping.candidate !== undefined) {
       this.#emit({ kind: 'spare', neighbour: ping.candidate.neighbour })
     }
@@ -122,7 +126,7 @@ export class MeshLinks {
    * itself is offline or the failure lies further along the path.
    */
   timedOut(entry: RoutingEntry, nowMs: number): void {
-    this.neighbours.faulted(entry)
+    this.neighbours.addFault(entry)
     if (!this.#isPinged(entry)) {
       this.#ping(entry, undefined, nowMs)
     }
@@ -133,6 +137,9 @@ export class MeshLinks {
     this.#refreshIfDue(nowMs)
   }
 
+  /**
+   * Marks neighbours that did not answer as silent, and replaces those for which a peer is waiting.
+   */
   #expirePings(nowMs: number): void {
     const overdue = [...this.#pings].filter(([, { sentAtMs }]) => sentAtMs + MESH_PONG_MS <= nowMs)
     for (const [token] of overdue) {
@@ -140,7 +147,8 @@ export class MeshLinks {
     }
 
     for (const [, { entry, candidate }] of overdue) {
-      if (this.neighbours.get(entry.neighbour) !== entry) {
+      const wasRemoved = this.neighbours.get(entry.neighbour) !== entry
+      if (wasRemoved) {
         continue
       }
 
@@ -152,7 +160,7 @@ export class MeshLinks {
 
       this.#emit({ kind: 'spare', neighbour: entry.neighbour })
       this.neighbours.remove(entry.neighbour)
-      this.#add(candidate, nowMs)
+      this.#addOrWait(candidate, nowMs)
     }
   }
 
@@ -162,12 +170,13 @@ export class MeshLinks {
     }
 
     this.#refreshedAtMs = nowMs
-    this.#emit({ kind: 'wanted', buckets: this.neighbours.empty })
+    this.#emit({ kind: 'wanted', buckets: this.neighbours.emptyBuckets })
     this.#refreshAtMs = nowMs + MESH_REFRESH_MS
     this.#scheduleRefresh(nowMs)
   }
 
-  #add(candidate: Candidate, nowMs: number): void {
+  /** Adds the peer. If its bucket is full, the peer waits while the oldest member is pinged. */
+  #addOrWait(candidate: Candidate, nowMs: number): void {
     const { neighbour, node, roundTripMs } = candidate
     const added = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
     if (added.kind === 'added') {
@@ -201,11 +210,15 @@ export class MeshLinks {
     })
   }
 
+  /** Schedules the next `wanted` effect, no sooner than MESH_REFRESH_MS after the previous one. */
   #scheduleRefresh(nowMs: number): void {
-    const isWanted = this.neighbours.size < MESH_NEAREST_WANTED || this.neighbours.empty.length > 0
-    if (!isWanted) {
+    const needsMoreLinks =
+      this.neighbours.size < MESH_NEAREST_WANTED || this.neighbours.emptyBuckets.length > 0
+    const isScheduled = this.#refreshAtMs !== NEVER
+
+    if (!needsMoreLinks) {
       this.#refreshAtMs = NEVER
-    } else if (this.#refreshAtMs === NEVER) {
+    } else if (!isScheduled) {
       this.#refreshAtMs = Math.max(nowMs, this.#refreshedAtMs + MESH_REFRESH_MS)
     }
   }

@@ -9,8 +9,8 @@ import { compareVersions } from '../records/precedence.ts'
 import type { Key } from '../types.ts'
 import { MESH_NODES_MAX } from './limits.ts'
 import type { RequestKind } from './messages.ts'
+import { isPut } from './request-kinds.ts'
 import type { OwnPath } from './request-table.ts'
-import { isPut } from './router.ts'
 import {
   byDistance,
   type LookupResult,
@@ -47,14 +47,18 @@ export interface LookupPlan {
    * The host's id for the lookup. It is undefined if the lookup republishes a record, because such
    * lookups are not reported to the host.
    */
-  readonly host: number | undefined
-  readonly number: bigint
+  readonly hostId: number | undefined
+  /** The random id that the lookup's requests carry through the mesh. */
+  readonly wireId: bigint
   readonly kind: RequestKind
   readonly key: Key
   /** The record to store, or empty for a search. */
   readonly bytes: Uint8Array
+  /** How many times each path may take a hop that does not bring it closer to the key. */
   readonly detours: number
+  /** Number of paths that run in parallel at first. */
   readonly paths: number
+  /** Maximum number of paths in total. */
   readonly pathsMax: number
 }
 
@@ -64,7 +68,7 @@ export class Lookup {
   /** Neighbours that have already been the first hop of a path. Each is used only once. */
   readonly used = new Set<Neighbour>()
   /** True once every neighbour has been used as a first hop. */
-  exhausted = false
+  #hasUsedAllNeighbours = false
   /** The paths that await an answer, including the read-back. */
   readonly paths = new Set<OwnPath>()
   /** Number of results that are being verified. */
@@ -77,8 +81,11 @@ export class Lookup {
 
   /** Number of paths that returned a verified result. */
   #resultCount = 0
+  /** When to allow one more parallel path, in case the running ones are stuck. */
   #hedgeAtMs: number
+  /** When to stop waiting for further results. Undefined until the first has arrived. */
   #graceEndsAtMs: number | undefined
+  /** The newest version of the record so far. */
   #best: VerifiedItem | undefined
   readonly #providers = new Map<string, VerifiedItem>()
   readonly #nodes = new Map<string, NodeId>()
@@ -88,8 +95,8 @@ export class Lookup {
    * found.
    */
   #readBack: 'pending' | 'running' | 'done' = 'pending'
-  #hops = 0
-  #hopsOfFirst: number | undefined
+  #longestPathHops = 0
+  #firstResultHops: number | undefined
 
   constructor(plan: LookupPlan, nowMs: number, hedgeAfterMs: number) {
     this.plan = plan
@@ -104,19 +111,16 @@ export class Lookup {
     return Math.min(this.deadlineMs, nextPathAtMs, this.#graceEndsAtMs ?? nextPathAtMs)
   }
 
+  /** True if another path should start now. */
   get wantsPath(): boolean {
-    if (
-      !this.#canStartPath ||
-      this.#runningPaths >= this.#parallelPathsMax ||
-      this.#readBack === 'running'
-    ) {
+    const isAtParallelLimit = this.#runningPaths >= this.#parallelPathsMax
+    if (!this.#canStartPath || isAtParallelLimit || this.#readBack === 'running') {
       return false
     }
 
-    return (
-      this.#resultCount === 0 ||
-      this.#resultCount + this.#runningPaths + this.verifying < MESH_QUORUM
-    )
+    // Once there is a result, run only as many paths as the quorum still needs.
+    const possibleResults = this.#resultCount + this.#runningPaths + this.verifying
+    return this.#resultCount === 0 || possibleResults < MESH_QUORUM
   }
 
   /**
@@ -144,7 +148,7 @@ export class Lookup {
   }
 
   get #canStartPath(): boolean {
-    return !this.exhausted && this.#startedPaths < this.plan.pathsMax
+    return !this.#hasUsedAllNeighbours && this.#startedPaths < this.plan.pathsMax
   }
 
   onPathStarted(): void {
@@ -154,7 +158,7 @@ export class Lookup {
 
   onPathEnded(hops: number): void {
     this.#runningPaths--
-    this.#hops = Math.max(this.#hops, hops)
+    this.#longestPathHops = Math.max(this.#longestPathHops, hops)
   }
 
   /** Called when a path finds nothing. It raises the number of paths that may run in parallel. */
@@ -166,7 +170,7 @@ export class Lookup {
   onPathUnavailable(): void {
     this.#runningPaths--
     this.#startedPaths--
-    this.exhausted = true
+    this.#hasUsedAllNeighbours = true
   }
 
   /**
@@ -200,11 +204,12 @@ export class Lookup {
       return this.copies >= MESH_COPIES
     }
 
+    // An immutable value cannot have a newer version, so one result is enough.
     return this.#best?.final === true || this.#resultCount >= MESH_QUORUM
   }
 
   /** Returns true if this exact item has already been verified and added to the result. */
-  knows(bytes: Uint8Array): boolean {
+  hasItem(bytes: Uint8Array): boolean {
     if (this.#best !== undefined && equalBytes(this.#best.bytes, bytes)) {
       return true
     }
@@ -224,7 +229,7 @@ export class Lookup {
    */
   countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
     this.#resultCount++
-    this.#hopsOfFirst ??= hops
+    this.#firstResultHops ??= hops
     this.#graceEndsAtMs ??= nowMs + hedgeAfterMs
   }
 
@@ -260,7 +265,7 @@ export class Lookup {
   get result(): LookupResult {
     const items = this.#best === undefined ? [...this.#providers.values()] : [this.#best]
     const nodes = [...this.#nodes.values()].sort(byDistance(this.plan.key)).slice(0, MESH_NODES_MAX)
-    const hops = this.#hopsOfFirst ?? this.#hops
+    const hops = this.#firstResultHops ?? this.#longestPathHops
 
     return { items, nodes, copies: this.copies, hops, paths: this.#startedPaths }
   }

@@ -1,61 +1,39 @@
 // Runs the lookups that this node starts, by launching their paths and reporting their results. It
 // also republishes the node's own records.
+//
+// A "path" is one request's chain of hops towards the key, and a "detour" is a hop that does not
+// get closer or that replaces a failed one. `hostId` is the host's number for a lookup. It is
+// undefined if the lookup republishes a record, because the host is not told about those.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
 import {
+  MESH_COPIES_OF_PATH,
   MESH_DETOURS,
+  MESH_DETOURS_THOROUGH,
   MESH_HOPS_MAX,
   MESH_LOOKUPS_MAX,
   MESH_NEAR,
   MESH_NODES_MAX,
   MESH_PATH_MS,
+  MESH_PATHS,
+  MESH_PATHS_MAX,
+  MESH_PUBLISHING_MAX,
+  MESH_STORE_DETOURS,
+  MESH_STORE_PATHS,
 } from './limits.ts'
 import { Lookup } from './lookup.ts'
 import type { RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import { PathTimeout } from './path-timeout.ts'
 import { MeshRepublisher } from './republisher.ts'
+import { incrementHops, isPut, toItemKind } from './request-kinds.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
-import { incrementHops, isPut, type RequestRouter, toItemKind } from './router.ts'
+import type { RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
-
-/**
- * Number of detours allowed when storing a record. Every node on the path that is near the key
- * keeps a copy.
- */
-const MESH_STORE_DETOURS = 4
-/**
- * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS
- * detours left, a node that gets an empty answer tries another neighbour too.
- */
-const MESH_DETOURS_THOROUGH = 3
-/** Number of parallel paths that a lookup starts with. This is one more than Kademlia's alpha. */
-const MESH_PATHS = 4
-/**
- * Maximum number of paths per lookup, which is one for each of a client's links. A lookup may need
- * all of them: if 20% of the nodes are malicious, two thirds of all five-hop paths fail. Paths also
- * fail when they reach a node that has already forwarded the same lookup.
- */
-const MESH_PATHS_MAX = 20
-/**
- * Number of parallel paths that a write starts with. Each begins at a different neighbour and
- * leaves its own chain of copies.
- */
-const MESH_STORE_PATHS = 4
-/**
- * Maximum number of copies credited to one path: one at its end and one per detour. The cap is
- * needed because malicious nodes can claim any number.
- */
-const MESH_COPIES_OF_PATH = 5
-/**
- * Maximum number of records that are republished at the same time, so that the node has capacity
- * left for other work.
- */
-const MESH_PUBLISHING_MAX = 4
 
 /**
  * The result of one path. It may contain several items to verify, but counts only once towards the
@@ -66,7 +44,7 @@ interface PathResult {
   isCounted: boolean
 }
 
-type PathRequest = Pick<Lookup['plan'], 'kind' | 'number' | 'bytes' | 'detours'>
+type PathRequest = Pick<Lookup['plan'], 'kind' | 'wireId' | 'bytes' | 'detours'>
 /** `wasSent` is false if no unused neighbour was left to start the path. */
 type PathListener = Pick<OwnPath, 'answered'> & { ended(wasSent: boolean): void }
 
@@ -108,9 +86,11 @@ export class Lookups {
     )
   }
 
-  find(host: number, kind: RequestKind, key: Key, isThorough: boolean): void {
+  // ---- starting and finishing lookups -----------------------------------------------------------
+
+  find(hostId: number, kind: RequestKind, key: Key, isThorough: boolean): void {
     const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
-    const lookup = this.#begin(host, kind, key, NO_BYTES, detours)
+    const lookup = this.#begin(hostId, kind, key, NO_BYTES, detours)
     const { links, nowMs } = this.#state
 
     if (kind === 'findNode') {
@@ -138,8 +118,15 @@ export class Lookups {
     return record === undefined ? [] : [record]
   }
 
-  put(host: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
-    const lookup = this.#begin(host, STORE_REQUESTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
+  /** Stores an item at the nodes nearest to its key, including this node if it is one of them. */
+  put(hostId: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
+    const lookup = this.#begin(
+      hostId,
+      STORE_REQUESTS[itemKind],
+      key,
+      item.bytes,
+      MESH_STORE_DETOURS,
+    )
 
     const { held, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
@@ -152,14 +139,15 @@ export class Lookups {
     this.#republisher.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
 
-  cancel(host: number): void {
+  cancel(hostId: number): void {
     for (const lookup of this.#lookups) {
-      if (lookup.plan.host === host) {
+      if (lookup.plan.hostId === hostId) {
         this.#forget(lookup)
       }
     }
   }
 
+  /** Republishes the records that are due. Those beyond the limit are postponed. */
   onWake(): void {
     const { nowMs, dateMs, random } = this.#state
     while (this.#republishingCount < MESH_PUBLISHING_MAX) {
@@ -202,15 +190,15 @@ export class Lookups {
 
       this.#forget(lookup)
 
-      const { host } = lookup.plan
-      if (host !== undefined) {
-        this.#state.emit({ kind: 'done', lookup: host, result: lookup.result })
+      const { hostId } = lookup.plan
+      if (hostId !== undefined) {
+        this.#state.emit({ kind: 'done', lookup: hostId, result: lookup.result })
       }
     }
   }
 
   #begin(
-    host: number | undefined,
+    hostId: number | undefined,
     kind: RequestKind,
     key: Key,
     bytes: Uint8Array,
@@ -220,11 +208,13 @@ export class Lookups {
       throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
     }
 
-    if (host !== undefined && this.#lookups.size - this.#republishingCount >= MESH_LOOKUPS_MAX) {
+    const isRepublishing = hostId === undefined
+    const hostLookupCount = this.#lookups.size - this.#republishingCount
+    if (!isRepublishing && hostLookupCount >= MESH_LOOKUPS_MAX) {
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
     }
 
-    if (host === undefined) {
+    if (isRepublishing) {
       this.#republishingCount++
     }
 
@@ -232,8 +222,8 @@ export class Lookups {
     const paths = isWrite ? MESH_STORE_PATHS : (this.#config.paths ?? MESH_PATHS)
     const pathsMax = isWrite ? MESH_PATHS_MAX : (this.#config.pathsMax ?? MESH_PATHS_MAX)
     const plan = {
-      host,
-      number: this.#newLookupId(),
+      hostId,
+      wireId: this.#newLookupId(),
       kind,
       key: key.slice(),
       bytes,
@@ -246,6 +236,8 @@ export class Lookups {
     this.#lookups.add(lookup)
     return lookup
   }
+
+  // ---- sending paths ----------------------------------------------------------------------------
 
   #startPath(lookup: Lookup): void {
     const beganAtMs = this.#state.nowMs
@@ -267,7 +259,7 @@ export class Lookups {
     const kind = lookup.plan.kind === 'store' ? 'findValue' : 'getProviders'
     const search = {
       kind,
-      number: this.#newLookupId(),
+      wireId: this.#newLookupId(),
       bytes: NO_BYTES,
       detours: MESH_DETOURS,
     } as const
@@ -278,6 +270,7 @@ export class Lookups {
         const wasFound = itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))
         lookup.endReadBack(wasFound)
       },
+      // With no neighbour left to ask, the record counts as found. With no answer, it does not.
       ended: (wasSent) => lookup.endReadBack(!wasSent),
     })
   }
@@ -287,7 +280,7 @@ export class Lookups {
    */
   #sendRequest(
     lookup: Lookup,
-    { kind, number, bytes, detours }: PathRequest,
+    { kind, wireId, bytes, detours }: PathRequest,
     listener: PathListener,
   ): void {
     const { used, paths, plan } = lookup
@@ -300,7 +293,8 @@ export class Lookups {
       },
       ended: () => {
         paths.delete(path)
-        listener.ended(used.size > usedBefore)
+        const wasSent = used.size > usedBefore // The router adds each neighbour that it sends to.
+        listener.ended(wasSent)
       },
     }
 
@@ -310,8 +304,8 @@ export class Lookups {
     this.#router.begin(
       {
         kind,
-        token: 0,
-        lookup: number,
+        token: 0, // The router assigns the real token when it sends the request.
+        lookup: wireId,
         hops: MESH_HOPS_MAX,
         detours,
         withinMs,
@@ -328,11 +322,13 @@ export class Lookups {
    */
   #newLookupId(): bigint {
     const { random } = this.#state
-    const number = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
-    this.#router.markAsOurs(number)
+    const wireId = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
+    this.#router.markAsOurs(wireId)
 
-    return number
+    return wireId
   }
+
+  // ---- handling their answers -------------------------------------------------------------------
 
   #onPathAnswer(lookup: Lookup, from: RoutingEntry, answer: PathAnswer): void {
     const { kind, key } = lookup.plan
@@ -343,6 +339,7 @@ export class Lookups {
       lookup.copies += Math.min(answer.copies, MESH_COPIES_OF_PATH)
     }
 
+    // A search for nodes wants this answer. For any other search, it means that nothing was found.
     if (answer.kind === 'nodes') {
       lookup.addNodes(answer.nodes)
       if (kind === 'findNode') {
@@ -352,9 +349,10 @@ export class Lookups {
       }
     }
 
+    // An item that another path has already delivered counts at once. A new one is verified first.
     const result: PathResult = { hops, isCounted: false }
     for (const bytes of itemsIn(answer)) {
-      if (lookup.knows(bytes)) {
+      if (lookup.hasItem(bytes)) {
         this.#countResult(lookup, result)
       } else {
         lookup.verifying++
@@ -371,7 +369,8 @@ export class Lookups {
     result: PathResult,
     item: VerifiedItem | undefined,
   ): void {
-    if (!this.#lookups.has(lookup)) {
+    const hasEnded = !this.#lookups.has(lookup)
+    if (hasEnded) {
       return
     }
 
@@ -386,9 +385,9 @@ export class Lookups {
   }
 
   #addItem(lookup: Lookup, item: VerifiedItem): void {
-    const { host } = lookup.plan
-    if (lookup.addItem(item) && host !== undefined) {
-      this.#state.emit({ kind: 'found', lookup: host, item })
+    const { hostId } = lookup.plan
+    if (lookup.addItem(item) && hostId !== undefined) {
+      this.#state.emit({ kind: 'found', lookup: hostId, item })
     }
   }
 
@@ -403,7 +402,7 @@ export class Lookups {
   #forget(lookup: Lookup): void {
     this.#lookups.delete(lookup)
 
-    if (lookup.plan.host === undefined) {
+    if (lookup.plan.hostId === undefined) {
       this.#republishingCount--
     }
 
@@ -412,6 +411,7 @@ export class Lookups {
     }
   }
 
+  /** How long a path may take before another is started beside it. */
   get #hedgeAfterMs(): number {
     return this.#pathTimeout.ms(this.#state.links.neighbours.medianRoundTripMs)
   }

@@ -29,6 +29,7 @@ import {
   NODE_BYTES,
 } from './types.ts'
 
+/** The request that searches for each kind of target. */
 const FIND_REQUESTS = { nodes: 'findNode', value: 'findValue', providers: 'getProviders' } as const
 
 export class MeshNode implements MeshMachine {
@@ -67,13 +68,14 @@ export class MeshNode implements MeshMachine {
     this.#state.nowMs = nowMs
     this.#state.dateMs = this.#dateOf?.(nowMs) ?? nowMs
     this.#state.effects = []
-    this.#receive(input)
+
+    this.#applyInput(input)
     this.#lookups.settle()
 
     return this.#state.effects
   }
 
-  #receive(input: MeshInput): void {
+  #applyInput(input: MeshInput): void {
     const { links, nowMs } = this.#state
     switch (input.kind) {
       case 'linked':
@@ -120,6 +122,7 @@ export class MeshNode implements MeshMachine {
       return this.#state.drop('unknown-peer', neighbour)
     }
 
+    // The rate limit comes before parsing, so that a flood costs little.
     if (!links.neighbours.admitMessage(entry, bytes.length, nowMs)) {
       return this.#state.drop('rate-limited', neighbour)
     }

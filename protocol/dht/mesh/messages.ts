@@ -16,8 +16,9 @@ const MESH_DETOURS_MAX = 8
  */
 const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
 
-// ---- message types (other features may reuse these numbers, because each message also names its
-// feature)
+// ---- message types
+//
+// Other features may reuse these numbers, because each message also names its feature.
 
 /**
  * Type byte of the first message between neighbours. It is followed by a reply-requested flag (1
@@ -64,9 +65,11 @@ export interface MeshRequest {
   readonly token: number
   /** The lookup's id. It is the same on every path and at every hop. */
   readonly lookup: bigint
-  /** How many more hops and detours the request may take. */
+  /** How many more hops the request may take. */
   readonly hops: number
+  /** How many of those may lead away from the key, or replace a hop that failed. */
   readonly detours: number
+  /** How long the sender will wait for the answer. */
   readonly withinMs: number
   readonly key: Key
   /** The record to store, or empty for a search. */
@@ -83,6 +86,8 @@ export type MeshMessage =
 export function isRequest(message: MeshMessage): message is MeshRequest {
   return 'lookup' in message
 }
+
+// ---- codecs
 
 const token = t.u32
 const hops = t.atMost(t.u8, MESH_HOPS_MAX)

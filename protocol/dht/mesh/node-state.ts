@@ -22,11 +22,14 @@ export class NodeState {
   readonly self: NodeId
   readonly random: Random
   readonly links: MeshLinks
+  /** The records that this node stores. */
   readonly held: RecordStore
+  /** The time of the current input on the machine's clock, which is used for timeouts. */
   nowMs = 0
   /** The current time in milliseconds since 1970, which is used to expire records. */
   dateMs = 0
   effects: MeshEffect[] = []
+  /** The callbacks of the verifications that the host is running, by task number. */
   readonly #tasks = new Map<number, OnVerified>()
   #nextTask = 1
 
@@ -58,10 +61,11 @@ export class NodeState {
    * Drops a message that no honest node would send, and counts it as a fault against the neighbour.
    */
   reject(entry: RoutingEntry, reason: MeshDrop): void {
-    this.links.neighbours.faulted(entry)
+    this.links.neighbours.addFault(entry)
     this.drop(reason, entry.neighbour)
   }
 
+  /** Asks the host to verify an item. Its `verified` input calls `onVerified` later. */
   verify(itemKind: PublicationKind, key: Key, bytes: Uint8Array, onVerified: OnVerified): void {
     const task = this.#nextTask++
     this.#tasks.set(task, onVerified)

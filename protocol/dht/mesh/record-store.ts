@@ -20,14 +20,14 @@ export const MESH_HELD_BYTES_MAX = 8 * MIB
 
 /**
  * The items under one key. In `items`, each provider is stored under its PeerId, and the record is
- * stored under RECORD.
+ * stored under RECORD_ID.
  */
 interface KeySlot {
   readonly key: Key
   readonly items: Map<string, VerifiedItem>
 }
 
-const RECORD = ''
+const RECORD_ID = ''
 
 export class RecordStore {
   readonly #self: NodeId
@@ -53,19 +53,21 @@ export class RecordStore {
 
     const name = toBase64url(key)
     const slot: KeySlot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
-    const id = itemKind === 'record' ? RECORD : toBase64url(item.peer ?? item.digest)
+    const id = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
 
     const known = slot.items.get(id)
     if (known !== undefined && known.expiresAtMs > nowMs) {
+      // Records are compared by version. Of one provider's entries, the longer-lived one wins.
       const isOlder =
-        id === RECORD ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
+        id === RECORD_ID ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
       if (isOlder) {
         return false
       }
     }
 
-    if (known === undefined && id !== RECORD) {
-      const providers = new Map([...slot.items].filter(([other]) => other !== RECORD))
+    const isNewProvider = known === undefined && id !== RECORD_ID
+    if (isNewProvider) {
+      const providers = new Map([...slot.items].filter(([other]) => other !== RECORD_ID))
       if (providers.size >= MESH_PROVIDERS_MAX) {
         this.#remove(slot, this.#selection.toEvict(providers, nowMs))
       }
@@ -74,6 +76,7 @@ export class RecordStore {
     if (known === undefined) {
       this.records++
     }
+
     this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
     slot.items.set(id, { ...item, bytes: item.bytes.slice() })
     this.#slots.set(name, slot)
@@ -82,18 +85,19 @@ export class RecordStore {
       this.#evict(nowMs)
     }
 
+    // The eviction may have removed the very key that was just added.
     return this.#slots.has(name)
   }
 
   record(key: Key, nowMs: number): VerifiedItem | undefined {
-    const record = this.#slots.get(toBase64url(key))?.items.get(RECORD)
+    const record = this.#slots.get(toBase64url(key))?.items.get(RECORD_ID)
     return record !== undefined && record.expiresAtMs > nowMs ? record : undefined
   }
 
   providers(key: Key, nowMs: number): VerifiedItem[] {
     const items = [...(this.#slots.get(toBase64url(key))?.items ?? [])]
     return items
-      .filter(([id, item]) => id !== RECORD && item.expiresAtMs > nowMs)
+      .filter(([id, item]) => id !== RECORD_ID && item.expiresAtMs > nowMs)
       .map(([, item]) => item)
   }
 

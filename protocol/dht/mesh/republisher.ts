@@ -24,18 +24,19 @@ interface MeshPublication {
   readonly item: VerifiedItem
 }
 
+/** How long a record that is due waits while too many others are being republished. */
 const POSTPONED_MS = 1_000
 
 export class MeshRepublisher {
   readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
 
   get wakeAtMs(): number {
-    let first = NEVER
+    let earliestMs = NEVER
     for (const { dueAtMs } of this.#publications.values()) {
-      first = Math.min(first, dueAtMs)
+      earliestMs = Math.min(earliestMs, dueAtMs)
     }
 
-    return first
+    return earliestMs
   }
 
   /** Adds a record, which is due for publication immediately. */
@@ -59,7 +60,8 @@ export class MeshRepublisher {
 
   /**
    * Returns a record that is due and schedules its next publication. `jitter` is a random number
-   * that adds jitter, so that records are not all republished at the same moment.
+   * from 0 to 1, which keeps records from all being republished at the same moment. `dateMs` is the
+   * wall-clock time, by which expired records are discarded.
    */
   takeDue(nowMs: number, dateMs: number, jitter: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {

@@ -1,6 +1,8 @@
 // Tracks the requests that are awaiting an answer, both those of our own lookups and those
 // forwarded for neighbours. Because this table knows where each answer has to go, requests need no
 // sender address and answers need no route.
+//
+// To "hedge" is to send a request to a second neighbour because the first is slow.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -48,6 +50,7 @@ export interface ForwardedRequest {
   readonly message: MeshRequest
   readonly origin: Requester | OwnPath
   readonly deadlineMs: number
+  /** The neighbours that the request has been sent to. */
   readonly tried: Neighbour[]
   /**
    * How often the request was rerouted because a neighbour did not answer, sent a forged record, or
@@ -59,7 +62,8 @@ export interface ForwardedRequest {
   /** Number of neighbours that may still answer. */
   inFlight: number
   /** Number of answers that are being verified. */
-  checking: number
+  verifying: number
+  /** True once the request has been answered or abandoned. */
   isOver: boolean
 }
 
@@ -87,11 +91,13 @@ export interface RequestTimer {
  * Number of finished requests whose tokens are remembered, so that a late answer is not counted as
  * a fault.
  */
-const LATE_MAX = 256
+const FINISHED_MAX = 256
 
 export class RequestTable {
+  /** Requests that await an answer, by token. */
   readonly #sent = new Map<number, SentRequest>()
-  readonly #late = new BoundedMap<number, Neighbour>(LATE_MAX)
+  /** The neighbours that may still send a late answer, by token. */
+  readonly #finished = new BoundedMap<number, Neighbour>(FINISHED_MAX)
   /** A lower bound on the time at which the next timer is due. */
   wakeAtMs = NEVER
 
@@ -101,11 +107,12 @@ export class RequestTable {
     )
   }
 
-  isFree(token: number): boolean {
-    return !this.#sent.has(token) && !this.#late.has(token)
+  isTokenFree(token: number): boolean {
+    return !this.#sent.has(token) && !this.#finished.has(token)
   }
 
-  wait(
+  /** Registers a request that is being sent to a neighbour under this token. */
+  add(
     token: number,
     request: ForwardedRequest,
     to: RoutingEntry,
@@ -114,6 +121,7 @@ export class RequestTable {
     const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
 
+    // A request counts once against its sender's limit, even if it goes to several neighbours.
     if (!isOwnPath(request.origin) && request.inFlight === 0) {
       request.origin.entry.forwarded++
     }
@@ -129,15 +137,15 @@ export class RequestTable {
   take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | undefined {
     const sent = this.#sent.get(token)
     if (sent?.to.neighbour === neighbour) {
-      this.#end(token, sent)
+      this.#remove(token, sent)
       return sent.request
     }
 
-    if (this.#late.get(token) !== neighbour) {
+    if (this.#finished.get(token) !== neighbour) {
       return undefined
     }
 
-    this.#late.delete(token)
+    this.#finished.delete(token)
     return 'late'
   }
 
@@ -149,8 +157,8 @@ export class RequestTable {
       }
 
       sent.request.isOver = true
-      this.#end(token, sent)
-      this.#late.set(token, sent.to.neighbour)
+      this.#remove(token, sent)
+      this.#finished.set(token, sent.to.neighbour)
     }
   }
 
@@ -162,13 +170,14 @@ export class RequestTable {
         continue
       }
 
-      this.#end(token, sent)
+      this.#remove(token, sent)
       taken.push(sent.request)
     }
 
     return taken
   }
 
+  /** Returns the timers that are due, and removes the requests that have expired. */
   takeDue(nowMs: number): RequestTimer[] {
     const due: RequestTimer[] = []
     if (this.wakeAtMs > nowMs) {
@@ -180,8 +189,8 @@ export class RequestTable {
     for (const [token, sent] of this.#sent) {
       const { request, to } = sent
       if (request.deadlineMs <= nowMs) {
-        this.#end(token, sent)
-        this.#late.set(token, to.neighbour)
+        this.#remove(token, sent)
+        this.#finished.set(token, to.neighbour)
         due.push({ kind: 'expired', request, to })
         continue
       }
@@ -201,7 +210,7 @@ export class RequestTable {
     this.wakeAtMs = Math.min(this.wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
   }
 
-  #end(token: number, { request }: SentRequest): void {
+  #remove(token: number, { request }: SentRequest): void {
     this.#sent.delete(token)
     request.inFlight--
 

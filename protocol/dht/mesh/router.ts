@@ -2,13 +2,27 @@
 // forwarded to the neighbour closest to its key, and the answer is relayed back. If that neighbour
 // refuses, stays silent or returns a forged record, the router tries another, within the request's
 // budget of hops, detours and time.
+//
+// A "detour" is a hop that does not get closer to the key, or that replaces one that failed. A
+// lookup consists of several such chains of hops, which are called its "paths".
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
-import { MESH_DETOURS, MESH_HOPS_MAX, MESH_NEAR, MESH_NODES_MAX } from './limits.ts'
-import type { MeshAnswer, MeshRefusal, MeshRequest, RequestKind } from './messages.ts'
+import {
+  MESH_DETOURS,
+  MESH_HOP_MS,
+  MESH_HOP_MS_MIN,
+  MESH_NEAR,
+  MESH_NODES_MAX,
+  MESH_SEEN_MAX,
+  MESH_SILENCE_MS,
+  MESH_TRIES_MAX,
+  MESH_VERIFYING_MAX,
+} from './limits.ts'
+import type { MeshAnswer, MeshRefusal, MeshRequest } from './messages.ts'
 import type { NodeState } from './node-state.ts'
+import { EXPECTED_ANSWERS, incrementHops, isPut, toItemKind } from './request-kinds.ts'
 import {
   type ForwardedRequest,
   isOwnPath,
@@ -17,58 +31,7 @@ import {
   RequestTable,
 } from './request-table.ts'
 import type { RoutingEntry } from './routing-table.ts'
-import type { Neighbour, PublicationKind, VerifiedItem } from './types.ts'
-
-/**
- * Each node subtracts this margin from the timeout that it passes on, to leave time for its own
- * answer to travel back.
- */
-const MESH_HOP_MS = 250
-/**
- * A request that has less than this time left is not forwarded, because no answer could come back
- * in time.
- */
-const MESH_HOP_MS_MIN = 50
-/**
- * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining
- * hops, and then tries a second neighbour. As a result, nodes near the end of the path retry first,
- * while earlier nodes are still waiting.
- */
-const MESH_SILENCE_MS = 150
-/**
- * Maximum number of neighbours that a node tries for one request, including those that refuse at
- * once.
- */
-const MESH_TRIES_MAX = 4
-/** Number of lookup ids that a node remembers, so that it forwards each lookup only once. */
-const MESH_SEEN_MAX = 1_024
-/**
- * Maximum number of records that a node verifies for its neighbours at the same time. A
- * verification takes about 2 ms. Beyond this, writes are refused as `busy` and records in answers
- * are ignored.
- */
-const MESH_VERIFYING_MAX = 32
-
-const EXPECTED_ANSWERS: Readonly<Record<RequestKind, readonly MeshAnswer['kind'][]>> = {
-  findNode: ['nodes', 'refused'],
-  findValue: ['record', 'nodes', 'refused'],
-  getProviders: ['providers', 'nodes', 'refused'],
-  store: ['stored', 'refused'],
-  addProvider: ['stored', 'refused'],
-}
-
-export function isPut(kind: RequestKind): boolean {
-  return kind === 'store' || kind === 'addProvider'
-}
-
-export function toItemKind(kind: RequestKind): PublicationKind {
-  return kind === 'store' || kind === 'findValue' ? 'record' : 'provided'
-}
-
-/** Increments a hop count, up to the maximum that a message may carry. */
-export function incrementHops(hops: number): number {
-  return Math.min(MESH_HOPS_MAX, hops + 1)
-}
+import type { Neighbour, VerifiedItem } from './types.ts'
 
 export class RequestRouter {
   readonly #state: NodeState
@@ -91,6 +54,8 @@ export class RequestRouter {
     return this.#pending.wakeAtMs
   }
 
+  // ---- paths of our own lookups -----------------------------------------------------------------
+
   /** Marks a lookup of our own as seen, so that this node does not forward it for others. */
   markAsOurs(lookup: bigint): void {
     this.#seenLookups.set(lookup, true)
@@ -100,23 +65,12 @@ export class RequestRouter {
     this.#forward(this.#newRequest(message, path))
   }
 
-  #newRequest(message: MeshRequest, origin: ForwardedRequest['origin']): ForwardedRequest {
-    return {
-      message,
-      origin,
-      deadlineMs: this.#state.nowMs + message.withinMs,
-      tried: [],
-      reroutes: 0,
-      copies: 0,
-      inFlight: 0,
-      checking: 0,
-      isOver: false,
-    }
-  }
-
+  /** Stops waiting for the answers to these paths, because their lookup has ended. */
   forget(paths: ReadonlySet<OwnPath>): void {
     this.#pending.forget(({ origin }) => isOwnPath(origin) && paths.has(origin))
   }
+
+  // ---- requests from neighbours -----------------------------------------------------------------
 
   onRequest(entry: RoutingEntry, message: MeshRequest): void {
     const { links, nowMs } = this.#state
@@ -146,6 +100,7 @@ export class RequestRouter {
     this.#seenLookups.set(message.lookup, true)
 
     const request = this.#newRequest(message, { entry, token: message.token })
+    // A node that is near the key keeps a copy of a write. Any other just passes it on.
     const shouldStore =
       isPut(message.kind) && links.neighbours.nearerThanUs(message.key) < MESH_NEAR
     if (!shouldStore) {
@@ -211,6 +166,8 @@ export class RequestRouter {
     this.#forward(request)
   }
 
+  // ---- forwarding -------------------------------------------------------------------------------
+
   /** Sends the request to the next neighbour, or ends the path if there is no suitable one. */
   #forward(request: ForwardedRequest): void {
     const { message, origin, tried } = request
@@ -218,31 +175,32 @@ export class RequestRouter {
 
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
     if (withinMs < MESH_HOP_MS_MIN) {
-      return this.#end(request, 'late')
+      return this.#endPath(request, 'late')
     }
 
     if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
-      return this.#end(request)
+      return this.#endPath(request)
     }
 
     const next = links.neighbours.next(message.key, createExclusionFilter(request))
     if (next === undefined) {
-      return this.#end(request)
+      return this.#endPath(request)
     }
 
     // A hop away from the key uses up a detour. Our own paths are exempt, because each must start
     // at a different neighbour.
     const isOwn = isOwnPath(origin)
     const isFarther = !isOwn && compareDistance(next.node, this.#state.self, message.key) >= 0
-    const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
+    const detoursUsed = Math.max(request.reroutes, isFarther ? 1 : 0)
+    const detours = message.detours - detoursUsed
     if (detours < 0) {
-      return this.#end(request)
+      return this.#endPath(request)
     }
 
     // Near the key, a neighbour refuses because another path of this lookup has already reached it.
     // Trying a neighbour that is farther from the key would therefore find nothing new.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) {
-      return this.#end(request)
+      return this.#endPath(request)
     }
 
     const token = this.#newToken()
@@ -252,9 +210,11 @@ export class RequestRouter {
       origin.used.add(next.neighbour)
     }
 
+    // If this neighbour stays silent, a search with a detour to spare tries a second one as well.
+    // Our own lookups start another path instead.
     const mayHedge = !isOwn && !isPut(message.kind) && detours > 0
     const hedgeAtMs = mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined
-    this.#pending.wait(token, request, next, hedgeAtMs)
+    this.#pending.add(token, request, next, hedgeAtMs)
     this.#state.send(next, { ...message, token, hops: message.hops - 1, detours, withinMs })
   }
 
@@ -271,14 +231,19 @@ export class RequestRouter {
     this.#forward(request)
   }
 
+  // ---- answers ----------------------------------------------------------------------------------
+
   onAnswer(entry: RoutingEntry, answer: MeshAnswer): void {
     const request = this.#pending.take(answer.token, entry.neighbour)
+
+    // We never sent this neighbour a request with that token.
     if (request === undefined) {
       return this.#state.reject(entry, 'unexpected')
     }
 
+    // The answer is of no use any more, but it shows that the neighbour works.
     if (request === 'late') {
-      this.#state.links.neighbours.answered(entry)
+      this.#state.links.neighbours.forgiveFault(entry)
       return this.#state.drop('stale', entry.neighbour)
     }
 
@@ -287,11 +252,12 @@ export class RequestRouter {
       return this.#forward(request)
     }
 
+    // A refusal comes back quickly, so trying the next neighbour does not count as a reroute.
     if (answer.kind === 'refused') {
       return this.#forward(request)
     }
 
-    this.#state.links.neighbours.answered(entry)
+    this.#state.links.neighbours.forgiveFault(entry)
 
     if (isOwnPath(request.origin)) {
       this.#markAnswered(request)
@@ -325,15 +291,16 @@ export class RequestRouter {
     const { key } = request.message
     const { held, links } = this.#state
 
+    // An unverified record is never relayed, so a node that is too busy treats it as a refusal.
     if (this.#verifying >= MESH_VERIFYING_MAX) {
       return this.#forward(request)
     }
 
     this.#verifying++
-    request.checking++
+    request.verifying++
     this.#state.verify('record', key, answer.bytes, (item) => {
       this.#verifying--
-      request.checking--
+      request.verifying--
 
       if (item === undefined) {
         this.#state.reject(entry, 'unverified')
@@ -379,8 +346,9 @@ export class RequestRouter {
   }
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
-  #end(request: ForwardedRequest, why?: 'late'): void {
-    if (request.isOver || request.inFlight > 0 || request.checking > 0) {
+  #endPath(request: ForwardedRequest, why?: 'late'): void {
+    const mayStillBeAnswered = request.inFlight > 0 || request.verifying > 0
+    if (request.isOver || mayStillBeAnswered) {
       return
     }
 
@@ -392,6 +360,7 @@ export class RequestRouter {
     }
 
     const { entry, token } = origin
+    // Running out of time is a refusal, unless this node has a stored copy to report.
     if (why !== undefined && request.copies === 0) {
       return this.#state.send(entry, { kind: 'refused', token, reason: why })
     }
@@ -400,24 +369,28 @@ export class RequestRouter {
       return this.#state.send(entry, { kind: 'stored', token, hops: 0, copies: request.copies })
     }
 
+    // For a search for a record or providers, an empty list of nodes means that nothing was found.
     const { neighbours } = this.#state.links
     const nodes =
       message.kind === 'findNode' ? neighbours.nodesNear(message.key, MESH_NODES_MAX) : []
     this.#state.send(entry, { kind: 'nodes', token, hops: 0, nodes })
   }
 
+  // ---- timeouts and lost neighbours -------------------------------------------------------------
+
   onWake(): void {
     const { links, nowMs } = this.#state
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {
       links.timedOut(to, nowMs)
       if (kind === 'expired') {
-        this.#end(request, 'late')
+        this.#endPath(request, 'late')
       } else {
         this.#reroute(request)
       }
     }
   }
 
+  /** Abandons the requests that came from this neighbour, and resends those that went to it. */
   unlinked(neighbour: Neighbour): void {
     this.#pending.forget(({ origin }) => !isOwnPath(origin) && origin.entry.neighbour === neighbour)
 
@@ -426,10 +399,24 @@ export class RequestRouter {
     }
   }
 
+  #newRequest(message: MeshRequest, origin: ForwardedRequest['origin']): ForwardedRequest {
+    return {
+      message,
+      origin,
+      deadlineMs: this.#state.nowMs + message.withinMs,
+      tried: [],
+      reroutes: 0,
+      copies: 0,
+      inFlight: 0,
+      verifying: 0,
+      isOver: false,
+    }
+  }
+
   #newToken(): number {
     do {
       this.#nextToken = (this.#nextToken + 1) >>> 0
-    } while (!this.#pending.isFree(this.#nextToken))
+    } while (!this.#pending.isTokenFree(this.#nextToken))
 
     return this.#nextToken
   }

@@ -36,12 +36,14 @@ const BYTE_RATE: Rate = { perSecond: 128 * KIB, burst: 2 * MIB }
  * A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no
  * other neighbour is available.
  */
-const FAULTS_MANY = 3
+const FAULTS_SUSPECT = 3
+/** Faults are capped, so that a few valid answers can restore a neighbour. */
 const FAULTS_MAX = 6
 
 export interface RoutingEntry {
   readonly neighbour: Neighbour
   readonly node: NodeId
+  /** Number of leading bits that the neighbour's node id shares with ours. */
   readonly bucket: number
   lastSeenAtMs: number
   roundTripMs: number | undefined
@@ -92,9 +94,9 @@ export class RoutingTable {
       return { kind: 'full', oldest: undefined }
     }
 
-    const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
-    if (others.length >= MESH_BUCKET_MAX) {
-      const oldest = others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a))
+    const bucketMembers = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
+    if (bucketMembers.length >= MESH_BUCKET_MAX) {
+      const oldest = bucketMembers.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a))
       return { kind: 'full', oldest }
     }
 
@@ -155,11 +157,11 @@ export class RoutingTable {
     return requests.ok
   }
 
-  faulted(entry: RoutingEntry): void {
+  addFault(entry: RoutingEntry): void {
     entry.faults = Math.min(FAULTS_MAX, entry.faults + 1)
   }
 
-  answered(entry: RoutingEntry): void {
+  forgiveFault(entry: RoutingEntry): void {
     entry.faults = Math.max(0, entry.faults - 1)
   }
 
@@ -209,7 +211,8 @@ export class RoutingTable {
    * The indexes of the empty buckets that are farther from this node than its MESH_NEAREST_WANTED
    * nearest neighbours.
    */
-  get empty(): number[] {
+  get emptyBuckets(): number[] {
+    // A higher index means a longer shared prefix, so this sorts the nearest neighbours first.
     const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
     const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
 
@@ -227,5 +230,5 @@ function isBetterHop(entry: RoutingEntry, other: RoutingEntry, key: Uint8Array):
 }
 
 function isSuspect(entry: RoutingEntry): boolean {
-  return entry.silent || entry.faults >= FAULTS_MANY
+  return entry.silent || entry.faults >= FAULTS_SUSPECT
 }

@@ -59,6 +59,7 @@ export interface VerifiedItem {
 }
 
 export type LookupTarget = 'nodes' | 'value' | 'providers'
+/** `provided` is one key of a peer's provider list, which says that the peer has that content. */
 export type PublicationKind = 'record' | 'provided'
 
 export type MeshInput =
@@ -96,6 +97,7 @@ export type MeshInput =
       readonly key: Key
       readonly item: VerifiedItem
     }
+  /** Ends a lookup without a `done` effect. */
   | { readonly kind: 'cancel'; readonly lookup: number }
   /**
    * Republishes the item periodically until it expires. This produces no `found` or `done` effects.
@@ -106,6 +108,7 @@ export type MeshInput =
       readonly key: Key
       readonly item: VerifiedItem
     }
+  /** The reply to a `verify` effect. `item` is undefined if the bytes are invalid. */
   | { readonly kind: 'verified'; readonly task: number; readonly item: VerifiedItem | undefined }
   | { readonly kind: 'wake' }
 
@@ -124,8 +127,9 @@ export type MeshEffect =
     }
   /** A lookup found a record or a provider. Further records are reported only if they are newer. */
   | { readonly kind: 'found'; readonly lookup: number; readonly item: VerifiedItem }
+  /** A lookup that the host started has ended. */
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
-  /** The mesh needs links to nodes in these buckets.  */
+  /** The mesh needs links to nodes in these buckets. */
   | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
   /**
    * The mesh does not need this link, because the bucket is full or the neighbour does not answer.
@@ -147,6 +151,7 @@ export interface LookupResult {
    * Number of hops of the first path that returned a result, or of the longest path if none did.
    */
   readonly hops: number
+  /** Number of paths that the lookup started. */
   readonly paths: number
 }
 

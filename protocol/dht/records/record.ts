@@ -81,11 +81,14 @@ interface ParsedIpns {
   readonly record: Uint8Array
 }
 
-const isName = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_NAME_BYTES_MAX
-const isRecord = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_BYTES_MAX
+const hasNameLength = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_NAME_BYTES_MAX
+const hasRecordLength = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_BYTES_MAX
 const IPNS = t.prefixed(
   IPNS_TAG,
-  t.record({ name: t.checked(t.sized(t.rest, t.u8), isName), record: t.checked(t.rest, isRecord) }),
+  t.record({
+    name: t.checked(t.sized(t.rest, t.u8), hasNameLength),
+    record: t.checked(t.rest, hasRecordLength),
+  }),
 )
 
 export function readIpns(bytes: Uint8Array): ParsedIpns | undefined {
@@ -94,10 +97,15 @@ export function readIpns(bytes: Uint8Array): ParsedIpns | undefined {
 }
 
 export function encodeIpns({ name, record }: Omit<ParsedIpns, 'kind'>): Uint8Array<ArrayBuffer> {
-  checkArgument(isName(name), `the name's multihash must be 1 to ${DHT_IPNS_NAME_BYTES_MAX} bytes`)
-  checkArgument(isRecord(record), `an IPNS record must be 1 to ${DHT_IPNS_BYTES_MAX} bytes`)
+  checkArgument(
+    hasNameLength(name),
+    `the name's multihash must be 1 to ${DHT_IPNS_NAME_BYTES_MAX} bytes`,
+  )
+  checkArgument(hasRecordLength(record), `an IPNS record must be 1 to ${DHT_IPNS_BYTES_MAX} bytes`)
   return t.encode(IPNS, { name, record }, 2 + name.length + record.length)
 }
+
+// ---- records of any kind
 
 export type ParsedRecord = ParsedValue | ParsedSignedRecord | ParsedIpns
 

@@ -47,6 +47,7 @@ export interface SignedTerms {
   readonly sequence: bigint
   readonly createdMs: number
   readonly ttlSeconds: number
+  /** Tells one peer's names apart. It is empty in an announcement. */
   readonly salt: Uint8Array
   readonly value: Uint8Array
 }
@@ -58,7 +59,8 @@ export interface ParsedSignedRecord extends SignedTerms {
   readonly signature: Uint8Array
 }
 
-const COVERED = withMagic(
+/** The part of a record that its signature covers. */
+const SIGNED_PART = withMagic(
   MAGIC,
   t.checked(
     t.record({
@@ -97,7 +99,7 @@ export function signedBytesOfRecord(
     `the public key must be ${PUBLIC_KEY_BYTES} bytes`,
   )
 
-  return t.encode(COVERED, { ...terms, publicKey }, FIXED_BYTES + salt.length + value.length)
+  return t.encode(SIGNED_PART, { ...terms, publicKey }, FIXED_BYTES + salt.length + value.length)
 }
 
 export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8Array<ArrayBuffer> {
@@ -109,6 +111,7 @@ export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8A
   return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
 }
 
+/** Parses a record without verifying its signature. Returns undefined if it is malformed. */
 export function readSigned(bytes: Uint8Array): ParsedSignedRecord | undefined {
   if (bytes[0] !== SIGNED_TAG) {
     return undefined
@@ -116,7 +119,7 @@ export function readSigned(bytes: Uint8Array): ParsedSignedRecord | undefined {
 
   const covered = bytes.subarray(1, -SIGNATURE_BYTES)
   const signature = bytes.subarray(-SIGNATURE_BYTES)
-  const terms = t.tryDecode(COVERED, covered)
+  const terms = t.tryDecode(SIGNED_PART, covered)
 
   return terms && { ...terms, covered, signature }
 }

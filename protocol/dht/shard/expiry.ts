@@ -20,12 +20,13 @@ export const SHARD_SWEEP_REST_MS = 900_000
 const START: SweepCursor = { table: 'records', after: undefined }
 
 export interface SweepResult {
-  readonly gone: number
+  /** Number of rows that this page deleted. */
+  readonly deleted: number
   /**
    * The number of rows that remain once the sweep is complete. It is undefined until the sweep has
    * reached its last page.
    */
-  readonly counted: number | undefined
+  readonly remaining: number | undefined
 }
 
 export class ExpirySweeper {
@@ -33,43 +34,45 @@ export class ExpirySweeper {
   readonly #config: ShardConfig
   /** The position of the next page, or undefined if no sweep is in progress. */
   #cursor: SweepCursor | undefined
-  #counted = 0
+  /** Number of rows that the current sweep has left in place so far. */
+  #remainingRows = 0
+  /** The earliest time at which a known row may be deleted. */
   #earliestEndMs = NEVER
-  #restUntilMs = 0
+  /** No page is swept before this time. It is undefined until a row is added or a sweep runs. */
+  #notBeforeMs: number | undefined
   /**
    * True until the first page has been swept. After a restart, an alarm set by the previous
    * instance may fire for rows that this instance knows nothing about.
    */
-  #isFirst = true
+  #hasNeverSwept = true
 
   constructor(store: ShardStore, config: ShardConfig) {
     this.#store = store
     this.#config = config
   }
 
+  /** When the next page should be swept. */
   get atMs(): number {
     const isSweeping = this.#cursor !== undefined
-    return isSweeping ? this.#restUntilMs : Math.max(this.#earliestEndMs, this.#restUntilMs)
+    const notBeforeMs = this.#notBeforeMs ?? 0
+    return isSweeping ? notBeforeMs : Math.max(this.#earliestEndMs, notBeforeMs)
   }
 
   /** Records that a new row may be deleted at `endsAtMs`. */
-  noteEnd(endsAtMs: number, nowMs: number): void {
-    if (this.#restUntilMs === 0) {
-      this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS
-    }
-
+  onRowAdded(endsAtMs: number, nowMs: number): void {
+    this.#notBeforeMs ??= nowMs + SHARD_SWEEP_REST_MS
     this.#earliestEndMs = Math.min(this.#earliestEndMs, endsAtMs)
   }
 
   isDue(nowMs: number): boolean {
-    return this.#isFirst || this.atMs <= nowMs
+    return this.#hasNeverSwept || this.atMs <= nowMs
   }
 
   /** Sweeps one page. Throws if the store throws. */
-  next(nowMs: number): SweepResult {
+  sweepPage(nowMs: number): SweepResult {
     const cursor = this.#cursor ?? START
     if (cursor === START) {
-      this.#counted = 0
+      this.#remainingRows = 0
       this.#earliestEndMs = NEVER
     }
 
@@ -77,8 +80,9 @@ export class ExpirySweeper {
       const page = this.#store.sweep(cursor, SHARD_SWEEP_ROWS, nowMs)
       const quota = new Quota(this.#store, this.#config)
 
+      // Give the space of each deleted row back to its owner's quota.
       for (const { owner, bytes, head } of page.gone) {
-        quota.note(owner, -1, -bytes)
+        quota.addUsage(owner, -1, -bytes)
         if (head !== undefined) {
           quota.releaseHead(head, 1)
         }
@@ -88,14 +92,14 @@ export class ExpirySweeper {
       return page
     })
 
-    this.#isFirst = false
-    this.#counted += swept.left
+    this.#hasNeverSwept = false
+    this.#remainingRows += swept.left
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
 
     const isComplete = swept.next === undefined
-    this.#restUntilMs = isComplete ? nowMs + SHARD_SWEEP_REST_MS : nowMs
-    return { gone: swept.gone.length, counted: isComplete ? this.#counted : undefined }
+    this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_REST_MS : nowMs
+    return { deleted: swept.gone.length, remaining: isComplete ? this.#remainingRows : undefined }
   }
 
   /**
@@ -103,6 +107,6 @@ export class ExpirySweeper {
    */
   restart(nowMs: number): void {
     this.#cursor = START
-    this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS
+    this.#notBeforeMs = nowMs + SHARD_SWEEP_REST_MS
   }
 }

@@ -15,21 +15,28 @@ const SHARD_RATE_MS = 60_000
  */
 const KEYS_PER_REQUEST = 32
 
+type Admission =
+  | { readonly kind: 'admitted' }
+  | { readonly kind: 'refused'; readonly retryAfterMs: number }
+
+const ADMITTED: Admission = { kind: 'admitted' }
+
 export class ShardLoad {
   readonly #rate: Rate
+  /** The state of the token bucket. */
   #paidUntilMs = FULL
-  #perSecond = 0
-  #atMs = Number.NEGATIVE_INFINITY
+  /** The average request rate as it was at `#averagedAtMs`. It decays from then on. */
+  #averagePerSecond = 0
+  #averagedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(perSecond: number) {
     this.#rate = { perSecond, burst: 2 * perSecond }
   }
 
   /**
-   * Charges the requests to the rate limit. Returns undefined if they are accepted. If they are
-   * refused, it returns the number of milliseconds to wait before retrying.
+   * Charges the requests to the rate limit. A refusal says how long to wait before retrying.
    */
-  refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
+  admit(requests: readonly ShardRequest[], nowMs: number): Admission {
     let cost = 0
     for (const request of requests) {
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_PER_REQUEST : 1
@@ -39,15 +46,15 @@ export class ShardLoad {
 
     // Refused requests also count towards the measured load, because they are a sign that the shard
     // should split.
-    this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
-    this.#atMs = nowMs
+    this.#averagePerSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
+    this.#averagedAtMs = nowMs
 
     if (!taken.ok) {
-      return taken.retryAfterMs
+      return { kind: 'refused', retryAfterMs: taken.retryAfterMs }
     }
 
     this.#paidUntilMs = taken.paidUntilMs
-    return undefined
+    return ADMITTED
   }
 
   /**
@@ -55,6 +62,8 @@ export class ShardLoad {
    * the clock jumps backwards.
    */
   perSecond(nowMs: number): number {
-    return this.#perSecond * Math.exp(Math.min(0, this.#atMs - nowMs) / SHARD_RATE_MS)
+    return (
+      this.#averagePerSecond * Math.exp(Math.min(0, this.#averagedAtMs - nowMs) / SHARD_RATE_MS)
+    )
   }
 }

@@ -28,11 +28,19 @@ import type { ShardConfig } from './config.ts'
 import { ExpirySweeper } from './expiry.ts'
 import { ShardLoad } from './load.ts'
 import type { ShardGauges } from './monitor.ts'
+import { type Call, countRequests, createPendingCall, type PendingCall } from './pending-call.ts'
 import { Quota } from './quota.ts'
-import { Findings, lookupId, RecordView } from './record-view.ts'
+import { lookupId, RecordView } from './record-view.ts'
 import { executeRequest } from './request-handler.ts'
 import { SplitNotifier } from './split-notifier.ts'
-import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } from './types.ts'
+import type {
+  ParentAnswer,
+  ShardEffect,
+  ShardInput,
+  ShardLookup,
+  ShardStats,
+  ShardStore,
+} from './types.ts'
 
 /**
  * Maximum number of requests in one call. Their answers total at most 16 MiB, half of the RPC size
@@ -58,38 +66,6 @@ export const SHARD_RETRY_MS = 250
  */
 type ParentState = 'unknown' | 'split' | 'drained'
 
-/** A call from a Worker with requests, or from a child shard with lookups. */
-type Call<Origin, Child> =
-  | {
-      readonly kind: 'outside'
-      readonly origin: Origin
-      readonly requests: readonly ShardRequest[]
-    }
-  | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
-
-/** A call that has not been answered yet, with what the parent has contributed to it so far. */
-interface PendingCall<Origin, Child> {
-  readonly call: Call<Origin, Child>
-  readonly findings: Findings
-  lookups: readonly ShardLookup[]
-  rounds: number
-}
-
-/** Returns how many requests a call counts as, towards `SHARD_HELD_MAX`. */
-function countRequests(call: Call<unknown, unknown>): number {
-  return call.kind === 'outside' ? call.requests.length : 1
-}
-
-export interface ShardStats {
-  readonly isLeaf: boolean
-  readonly leaves: number
-  readonly version: number
-  readonly records: number
-  readonly bytes: number
-  readonly held: number
-  readonly perSecond: number
-}
-
 export class ShardMachine<Origin, Child>
   implements Machine<ShardInput<Origin, Child>, ShardEffect<Origin, Child>>
 {
@@ -100,20 +76,27 @@ export class ShardMachine<Origin, Child>
   readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
   readonly #notifier: SplitNotifier
+  /** The prefixes of the shards that have split, among this one and its descendants. */
   readonly #splits = new Set<string>()
+  /** Calls that wait for the parent, by the token of the query. */
   readonly #pendingCalls = new Map<number, PendingCall<Origin, Child>>()
+  /** Total number of requests in those calls. */
   #heldRequests = 0
-  #token = 0
-  #parent: ParentState
+  #nextToken = 0
+  #parentState: ParentState
+  /** True once a sweep has found this shard empty after its split. */
   #isDrained: boolean
+  /** When the longest-lived row from before the split has expired, even if no sweep has seen it. */
   #drainedAtMs = NEVER
-  #records: number
+  /** Approximate number of records and providers. */
+  #rowCount: number
   /** True if the shard has been written to since its size was last checked. */
   #hasGrown = true
   /** The row count in the store, which is updated after a change of `#storeCountEvery` rows. */
   #storedCount: number
   readonly #storeCountEvery: number
-  #isCounted = false
+  /** True once `gauges` has had its one chance to count the rows exactly. */
+  #hasCheckedCount = false
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Loads the shard's state from the store, and propagates the store's errors. */
@@ -127,21 +110,21 @@ export class ShardMachine<Origin, Child>
     this.#notifier = new SplitNotifier()
 
     const state = store.state()
-    this.#records = state.records
+    this.#rowCount = state.records
     this.#storedCount = state.records
     this.#storeCountEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
-    this.#parent = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
+    this.#parentState = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
     this.#isDrained = state.isDrained
 
-    for (const { prefix: split, atMs, reported } of store.splits()) {
-      this.#splits.add(split)
+    for (const split of store.splits()) {
+      this.#splits.add(split.prefix)
 
-      if (split === prefix) {
-        this.#drainedAtMs = atMs + DHT_TTL_MS_MAX.value
+      if (split.prefix === prefix) {
+        this.#drainedAtMs = split.atMs + DHT_TTL_MS_MAX.value
       }
 
-      if (!reported && !isRoot(prefix)) {
-        this.#notifier.add(split)
+      if (!split.reported && !isRoot(prefix)) {
+        this.#notifier.add(split.prefix)
       }
     }
   }
@@ -152,7 +135,7 @@ export class ShardMachine<Origin, Child>
   }
 
   get records(): number {
-    return this.#records
+    return this.#rowCount
   }
 
   get isSplit(): boolean {
@@ -166,21 +149,22 @@ export class ShardMachine<Origin, Child>
   gauges(): ShardGauges {
     // The stored row count may be off by up to `#storeCountEvery`. That error is too large for a
     // small shard, so a small shard counts its rows once.
-    if (!this.#isCounted && this.#records < 8 * this.#storeCountEvery) {
-      this.#records = this.#store.counted()
+    const isSmall = this.#rowCount < 8 * this.#storeCountEvery
+    if (!this.#hasCheckedCount && isSmall) {
+      this.#rowCount = this.#store.counted()
     }
 
-    this.#isCounted = true
-    return { records: this.#records, bytes: this.#store.bytes, isSplit: this.isSplit }
+    this.#hasCheckedCount = true
+    return { records: this.#rowCount, bytes: this.#store.bytes, isSplit: this.isSplit }
   }
 
   stats(nowMs: number): ShardStats {
-    const { version, leaves } = this.#moved()
+    const { version, leaves } = this.#redirect()
     return {
       isLeaf: !this.isSplit,
       leaves: leaves.length,
       version,
-      records: this.#records,
+      records: this.#rowCount,
       bytes: this.#store.bytes,
       held: this.#heldRequests,
       perSecond: this.#load.perSecond(nowMs),
@@ -196,17 +180,17 @@ export class ShardMachine<Origin, Child>
         break
       case 'childLookups': {
         const call = { kind: 'child', child: input.child, lookups: input.lookups } as const
-        this.#answerOrHold({ call, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
+        this.#answerOrHold(createPendingCall(call), nowMs)
         break
       }
       case 'parentAnswered':
         this.#onParentAnswer(input.token, input.answer, nowMs)
         break
       case 'childSplit':
-        this.#noteSplits(input.prefixes, nowMs)
+        this.#recordSplits(input.prefixes, nowMs)
         break
       case 'splitReported':
-        this.#splitReported(input.prefixes, input.ok, nowMs)
+        this.#onSplitReported(input.prefixes, input.ok, nowMs)
         break
       case 'wake':
         this.#sweep(nowMs)
@@ -221,7 +205,7 @@ export class ShardMachine<Origin, Child>
     return parentPrefix(this.#prefix) ?? ''
   }
 
-  #moved(): Moved {
+  #redirect(): Moved {
     return movedTo(this.#prefix, this.#splits)
   }
 
@@ -235,15 +219,15 @@ export class ShardMachine<Origin, Child>
     }
 
     if (this.isSplit) {
-      return this.#answerAll(origin, requests, this.#moved())
+      return this.#answerAll(origin, requests, this.#redirect())
     }
 
-    const retryAfterMs = this.#load.refuse(requests, nowMs)
-    if (retryAfterMs === undefined) {
-      const call = { kind: 'outside', origin, requests } as const
-      this.#answerOrHold({ call, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
+    const admission = this.#load.admit(requests, nowMs)
+    if (admission.kind === 'admitted') {
+      const call = { kind: 'worker', origin, requests } as const
+      this.#answerOrHold(createPendingCall(call), nowMs)
     } else {
-      this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
+      this.#answerAll(origin, requests, refusal('busy', admission.retryAfterMs))
     }
 
     this.#splitIfDue(nowMs)
@@ -256,19 +240,27 @@ export class ShardMachine<Origin, Child>
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
     const { call } = pending
 
-    // A child's keys are ours for as long as we have not split, so such a child is redirected.
-    const isKnownLeaf = this.#parent !== 'unknown' && !this.isSplit
-    const hasMoved = call.kind === 'outside' ? this.isSplit : isKnownLeaf
+    // A Worker is redirected to our children once we have split. A child is redirected to us while
+    // we have not, because its keys are still ours.
+    const isKnownLeaf = this.#parentState !== 'unknown' && !this.isSplit
+    const hasMoved = call.kind === 'worker' ? this.isSplit : isKnownLeaf
     if (hasMoved) {
-      return this.#reject(pending, this.#moved())
+      return this.#reject(pending, this.#redirect())
     }
 
-    const hasParent = this.#parent !== 'drained'
-    const view = new RecordView(this.#store, this.#prefix, pending.findings, hasParent, nowMs)
+    const mayParentHaveRows = this.#parentState !== 'drained'
+    const view = new RecordView(
+      this.#store,
+      this.#prefix,
+      pending.findings,
+      mayParentHaveRows,
+      nowMs,
+    )
     const missing = this.#missingLookups(call, view)
 
-    // Only the parent's split proves that this shard is in use, unless it has split itself.
-    const isInUse = this.#parent !== 'unknown' || (call.kind === 'child' && this.isSplit)
+    // A caller may reach a shard whose parent has not split yet, and which must not answer. So the
+    // parent is asked once even if no rows are needed, unless we have split ourselves.
+    const isInUse = this.#parentState !== 'unknown' || (call.kind === 'child' && this.isSplit)
     if (missing.length === 0 && isInUse) {
       return this.#answer(pending, view, nowMs)
     }
@@ -281,12 +273,13 @@ export class ShardMachine<Origin, Child>
     pending.rounds++
     pending.lookups = missing
 
-    const token = this.#token++
+    const token = this.#nextToken++
     this.#pendingCalls.set(token, pending)
     this.#heldRequests += size
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups: missing })
   }
 
+  /** Returns what the call still needs from the parent, without duplicates. */
   #missingLookups(call: Call<Origin, Child>, view: RecordView): ShardLookup[] {
     if (call.kind === 'child') {
       return call.lookups.filter((lookup) => view.isMissing(lookup))
@@ -305,14 +298,16 @@ export class ShardMachine<Origin, Child>
   #answer({ call }: PendingCall<Origin, Child>, view: RecordView, nowMs: number): void {
     if (call.kind === 'child') {
       const findings = call.lookups.map((lookup) => view.find(lookup))
-      const isDrained =
-        this.#parent === 'drained' && (this.#isDrained || this.#drainedAtMs <= nowMs)
+
+      // The child may stop asking once neither we nor our ancestors have any rows left.
+      const hasNoRowsLeft = this.#isDrained || this.#drainedAtMs <= nowMs
+      const isDrained = this.#parentState === 'drained' && hasNoRowsLeft
       const answer = { kind: 'split', isDrained, findings } as const
       this.#effects.push({ kind: 'answerChild', to: call.child, answer })
       return
     }
 
-    const answers = this.#decide(call.requests, view, nowMs)
+    const answers = this.#execute(call.requests, view, nowMs)
     if (answers === undefined) {
       this.#answerAll(call.origin, call.requests, refusal('internal', SHARD_RETRY_MS))
     } else {
@@ -324,7 +319,7 @@ export class ShardMachine<Origin, Child>
    * Executes the requests in order, in one transaction. Returns undefined if the store failed, in
    * which case nothing has changed.
    */
-  #decide(
+  #execute(
     requests: readonly ShardRequest[],
     view: RecordView,
     nowMs: number,
@@ -337,23 +332,23 @@ export class ShardMachine<Origin, Child>
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
     // cost more than the read itself.
     const hasWrites = requests.some(isWrite)
-    const decideAll = () => {
+    const executeAll = () => {
       const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
-      const decided = requests.map((request) => executeRequest(context, request))
+      const answers = requests.map((request) => executeRequest(context, request))
       quota.flush()
-      this.#storeCountIfDue(this.#records + quota.records)
+      this.#storeCountIfDue(this.#rowCount + quota.records)
 
-      return decided
+      return answers
     }
 
     try {
-      const answers = hasWrites ? store.atomically(decideAll) : decideAll()
-      this.#records += quota.records
+      const answers = hasWrites ? store.atomically(executeAll) : executeAll()
+      this.#rowCount += quota.records
       this.#hasGrown ||= hasWrites
 
       for (const answer of answers) {
         if (answer.kind === 'stored' && answer.isNew) {
-          this.#sweeper.noteEnd(answer.expiresAtMs, nowMs)
+          this.#sweeper.onRowAdded(answer.expiresAtMs, nowMs)
         }
       }
 
@@ -373,7 +368,7 @@ export class ShardMachine<Origin, Child>
    * the parent is unreachable, or that too many requests are already waiting for the parent.
    */
   #reject({ call }: PendingCall<Origin, Child>, moved?: Moved): void {
-    if (call.kind === 'outside') {
+    if (call.kind === 'worker') {
       this.#answerAll(call.origin, call.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
     } else {
       this.#effects.push({ kind: 'answerChild', to: call.child, answer: moved })
@@ -391,19 +386,20 @@ export class ShardMachine<Origin, Child>
     this.#pendingCalls.delete(token)
     this.#heldRequests -= countRequests(pending.call)
 
+    // The parent could not be reached, or it has not split and the caller must go there instead.
     if (answer?.kind !== 'split') {
       return this.#reject(pending, answer)
     }
 
-    if (this.#parent === 'unknown') {
-      this.#parent = 'split'
+    if (this.#parentState === 'unknown') {
+      this.#parentState = 'split'
     }
 
     pending.findings.add(pending.lookups, answer.findings)
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
-    if (answer.isDrained && this.#parent === 'split') {
+    if (answer.isDrained && this.#parentState === 'split') {
       this.#markParentDrained()
     }
 
@@ -412,20 +408,20 @@ export class ShardMachine<Origin, Child>
   }
 
   #markParentDrained(): void {
-    this.#parent = 'drained'
+    this.#parentState = 'drained'
     if (this.#store.exists) {
-      this.#tryWrite(() => this.#writeState(this.#records))
+      this.#tryWrite(() => this.#writeState(this.#rowCount))
     }
   }
 
   #reportSplits(nowMs: number): void {
-    const prefixes = this.#notifier.due(nowMs)
+    const prefixes = this.#notifier.takeDue(nowMs)
     if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
     }
   }
 
-  #splitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
+  #onSplitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
     if (!ok) {
       return this.#notifier.postpone(nowMs)
     }
@@ -446,7 +442,7 @@ export class ShardMachine<Origin, Child>
 
   get #isTooBig(): boolean {
     return (
-      this.#records > this.#config.DHT_SPLIT_RECORDS ||
+      this.#rowCount > this.#config.DHT_SPLIT_RECORDS ||
       this.#store.bytes > this.#config.DHT_SPLIT_BYTES
     )
   }
@@ -456,17 +452,18 @@ export class ShardMachine<Origin, Child>
   }
 
   #splitIfDue(nowMs: number): void {
-    if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') {
+    if (this.isSplit || this.#isAtMaxDepth || this.#parentState === 'unknown') {
       return
     }
 
     // Reading the database's size costs as much as a `get`, so the size is checked only after
     // writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
-    this.#hasGrown = isTooBig
+    this.#hasGrown = isTooBig // If the split below fails, the next call checks again.
 
-    if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND) {
-      this.#tryWrite(() => this.#noteSplits([this.#prefix], nowMs))
+    const isTooBusy = this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND
+    if (isTooBig || isTooBusy) {
+      this.#tryWrite(() => this.#recordSplits([this.#prefix], nowMs))
     }
   }
 
@@ -474,7 +471,7 @@ export class ShardMachine<Origin, Child>
    * Records splits of this shard or its descendants. If the store throws, the error propagates and
    * the child will report the split again.
    */
-  #noteSplits(prefixes: readonly string[], nowMs: number): void {
+  #recordSplits(prefixes: readonly string[], nowMs: number): void {
     const newSplits = prefixes.filter(
       (prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix),
     )
@@ -482,13 +479,13 @@ export class ShardMachine<Origin, Child>
       return
     }
 
-    const reported = isRoot(this.#prefix)
+    const reported = isRoot(this.#prefix) // A root has no parent to report to.
     this.#store.atomically(() => {
       for (const prefix of newSplits) {
         this.#store.putSplit({ prefix, atMs: nowMs, reported })
       }
 
-      this.#writeState(this.#records)
+      this.#writeState(this.#rowCount)
     })
 
     for (const prefix of newSplits) {
@@ -518,20 +515,22 @@ export class ShardMachine<Origin, Child>
     }
 
     try {
-      const swept = this.#sweeper.next(nowMs)
-      this.#records = Math.max(0, this.#records - swept.gone)
+      const swept = this.#sweeper.sweepPage(nowMs)
+      this.#rowCount = Math.max(0, this.#rowCount - swept.deleted)
 
-      if (swept.counted === undefined) {
+      const hasMorePages = swept.remaining === undefined
+      if (hasMorePages) {
         return
       }
 
-      this.#records = swept.counted
+      // A complete sweep has counted every row, which corrects our estimate.
+      this.#rowCount = swept.remaining
 
-      if (this.isSplit && swept.counted === 0) {
+      if (this.isSplit && swept.remaining === 0) {
         this.#isDrained = true
       }
 
-      this.#tryWrite(() => this.#writeState(this.#records))
+      this.#tryWrite(() => this.#writeState(this.#rowCount))
     } catch (error) {
       this.#sweeper.restart(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })
@@ -541,7 +540,7 @@ export class ShardMachine<Origin, Child>
   #writeState(records: number): void {
     this.#store.setState({
       records,
-      isParentDrained: this.#parent === 'drained',
+      isParentDrained: this.#parentState === 'drained',
       isDrained: this.#isDrained,
     })
 

@@ -27,7 +27,8 @@ type Contents = Pick<ShardGauges, 'records' | 'isSplit'>
 export class ShardMonitor {
   readonly #everyMs: number
   #countsDueAtMs: number
-  #contents: Contents
+  #reportedContents: Contents
+  /** Requests since the last report, or undefined if there were none. */
   #counts: Metrics | undefined
 
   /**
@@ -36,7 +37,7 @@ export class ShardMonitor {
    */
   constructor(everyMs: number, { records, isSplit }: Contents, nowMs: number) {
     this.#everyMs = everyMs
-    this.#contents = { records, isSplit }
+    this.#reportedContents = { records, isSplit }
     this.#countsDueAtMs = nowMs + Math.min(everyMs, READS_REPORTED_AFTER_MS)
   }
 
@@ -65,12 +66,14 @@ export class ShardMonitor {
    * stay cheap.
    */
   takeDue({ records, isSplit }: Contents, nowMs: number): boolean {
-    const hasChanged = records !== this.#contents.records || isSplit !== this.#contents.isSplit
-    if (!hasChanged && (this.#counts === undefined || nowMs < this.#countsDueAtMs)) {
+    const hasChanged =
+      records !== this.#reportedContents.records || isSplit !== this.#reportedContents.isSplit
+    const areCountsDue = this.#counts !== undefined && nowMs >= this.#countsDueAtMs
+    if (!hasChanged && !areCountsDue) {
       return false
     }
 
-    this.#contents = { records, isSplit }
+    this.#reportedContents = { records, isSplit }
     this.#countsDueAtMs = nowMs + this.#everyMs
     return true
   }
@@ -84,6 +87,7 @@ export class ShardMonitor {
     this.#counts = undefined
     const gauges = { [isSplit ? 'splits' : 'shards']: 1, records: isReplica ? 0 : records, bytes }
 
-    return { gauges: bytes === 0 ? undefined : gauges, counts }
+    const wasEverWritten = bytes > 0
+    return { gauges: wasEverWritten ? gauges : undefined, counts }
   }
 }

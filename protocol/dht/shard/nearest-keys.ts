@@ -17,32 +17,37 @@ export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number)
 export function nearestKeys(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
   let depth = prefix.length
-  let aim = keyWithPrefix(lowestKey(prefix), depth, target)
+  // The scans start at `pivot`, and stay among the keys that share its first `depth` bits.
+  let pivot = keyWithPrefix(lowestKey(prefix), depth, target)
   let wanted = limit
 
   while (wanted > 0) {
-    const above = scan(aim, keyWithPrefix(aim, depth, 1), 'up', wanted)
-    const below = scan(aim, keyWithPrefix(aim, depth, 0), 'down', wanted)
-    const around = [...above, ...below].sort((a, b) => compareDistance(a, b, aim))
+    // Keys that are adjacent in sort order share the longest prefixes with the pivot, but within
+    // one prefix length the sort order is not the order of distance. So one round may not settle
+    // all.
+    const above = scan(pivot, keyWithPrefix(pivot, depth, 1), 'up', wanted)
+    const below = scan(pivot, keyWithPrefix(pivot, depth, 0), 'down', wanted)
+    const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))
 
     const hasScannedAll = above.length < wanted && below.length < wanted
-    const last = around[wanted - 1]
-    const shared = last === undefined ? KEY_BITS : sharedBits(last, aim)
-    if (hasScannedAll || shared === KEY_BITS) {
-      found.push(...around.slice(0, wanted))
+    const farthestWanted = candidates[wanted - 1]
+    const shared = farthestWanted === undefined ? KEY_BITS : sharedBits(farthestWanted, pivot)
+    const needsOnlyExactMatch = shared === KEY_BITS
+    if (hasScannedAll || needsOnlyExactMatch) {
+      found.push(...candidates.slice(0, wanted))
       break
     }
 
-    // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than
-    // any others.
-    const nearer = around.filter((key) => sharedBits(key, aim) > shared)
+    // Keys that share more than `shared` bits with `pivot` are all in this scan, and are closer
+    // than any others.
+    const nearer = candidates.filter((key) => sharedBits(key, pivot) > shared)
     found.push(...nearer)
     wanted -= nearer.length
 
-    // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not
+    // The remaining keys differ from `pivot` in the next bit. Flipping that bit in `pivot` does not
     // change their order by distance, and moves the next scan into their range.
-    aim = aim.slice()
-    aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
+    pivot = pivot.slice()
+    pivot[shared >>> 3] = (pivot[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
     depth = shared + 1
   }
 

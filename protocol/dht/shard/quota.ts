@@ -17,12 +17,14 @@ export const SHARD_ANONYMOUS_SHARES = 16
  */
 export const SHARD_ROW_BYTES = 160
 
+/** An owner's usage, as it is stored and as this call has changed it. */
 interface Account {
   readonly owner: Uint8Array
   readonly before: ShardUsage
   usage: ShardUsage
 }
 
+/** How many provider rows refer to a head, as stored and as this call has changed it. */
 interface HeadReferences {
   readonly head: HeadRow
   readonly before: number
@@ -43,13 +45,16 @@ export class Quota {
   }
 
   canStore(owner: Uint8Array, records: number, bytes: number): boolean {
+    // A write that takes no more space is allowed even if the owner is over its quota.
     if (records <= 0 && bytes <= 0) {
       return true
     }
 
-    const shares = owner.length === 0 ? SHARD_ANONYMOUS_SHARES : 1
+    const isAnonymous = owner.length === 0
+    const shares = isAnonymous ? SHARD_ANONYMOUS_SHARES : 1
     const { usage } = this.#getAccount(owner)
 
+    // This owner is a client address rather than a peer, and only its number of records is limited.
     if (isSource(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     }
@@ -61,26 +66,28 @@ export class Quota {
   }
 
   /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
-  note(owner: Uint8Array, records: number, bytes: number): void {
+  addUsage(owner: Uint8Array, records: number, bytes: number): void {
     this.records += records
-    this.#charge(owner, records, bytes)
+    this.#addToAccount(owner, records, bytes)
   }
 
   hasHead(id: Uint8Array): boolean {
     return (this.#findReferences(id)?.current ?? 0) > 0
   }
 
+  /** Adds references to a head. With the first, its size starts to count against its signer. */
   chargeHead(head: HeadRow, rows: number): void {
     const references = this.#findReferences(head.id) ?? { head, before: 0, current: 0 }
     this.#heads.set(keyText(head.id), references)
 
     if (references.current === 0) {
-      this.#charge(head.peer, 0, bytesOfRecord(head))
+      this.#addToAccount(head.peer, 0, bytesOfRecord(head))
     }
 
     references.current += rows
   }
 
+  /** Removes references to a head. With the last, its signer gets the space back. */
   releaseHead(id: Uint8Array, rows: number): void {
     const references = this.#findReferences(id)
     if (references === undefined) {
@@ -90,10 +97,11 @@ export class Quota {
     references.current -= rows
 
     if (references.current === 0) {
-      this.#charge(references.head.peer, 0, -bytesOfRecord(references.head))
+      this.#addToAccount(references.head.peer, 0, -bytesOfRecord(references.head))
     }
   }
 
+  /** Writes the rows that have changed. */
   flush(): void {
     for (const { owner, before, usage } of this.#accounts.values()) {
       if (usage.records !== before.records || usage.bytes !== before.bytes) {
@@ -102,7 +110,8 @@ export class Quota {
     }
 
     for (const { head, before, current } of this.#heads.values()) {
-      if (before === 0 && current > 0) {
+      const isNewHead = before === 0 && current > 0
+      if (isNewHead) {
         this.#store.putHead(head, current)
       } else if (before !== current) {
         this.#store.setUses(head.id, current)
@@ -124,7 +133,7 @@ export class Quota {
     return account
   }
 
-  #charge(owner: Uint8Array, records: number, bytes: number): void {
+  #addToAccount(owner: Uint8Array, records: number, bytes: number): void {
     const account = this.#getAccount(owner)
     const { usage } = account
     account.usage = { records: usage.records + records, bytes: usage.bytes + bytes }

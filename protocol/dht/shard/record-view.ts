@@ -1,6 +1,9 @@
 // A shard's view of the data. Until the parent is drained, the shard's own rows are overlaid on the
 // parent's rows. Even an expired local row hides the parent's row, because it was written to
 // replace that row.
+//
+// A shard gets a parent's rows by sending it "lookups", to which the parent replies with
+// "findings". A parent is "drained" once it has no rows left.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -74,6 +77,8 @@ export class RecordView {
     this.#nowMs = nowMs
   }
 
+  // ---- what must be asked of the parent ---------------------------------------------------------
+
   /** Returns the lookups that the parent has not answered yet for this request. */
   *missingFor(request: ShardRequest): Iterable<ShardLookup> {
     if (!this.#hasParent) {
@@ -104,9 +109,11 @@ export class RecordView {
     return true
   }
 
+  /** Lists what the parent would have to supply for a request. */
   *#lookupsFor(request: ShardRequest): Iterable<ShardLookup> {
     switch (request.kind) {
       case 'get':
+        // Slots are in order of preference, so those after a live row of our own do not matter.
         for (const slot of SLOTS_OF[request.of ?? 'any']) {
           if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) {
             return
@@ -137,23 +144,25 @@ export class RecordView {
     }
   }
 
+  // ---- this shard's own rows --------------------------------------------------------------------
+
   /** Returns this shard's own row for the key, even if the row has expired. */
   ownRecord(slot: Slot, key: Key): RecordRow | undefined {
-    const text = slot + keyText(key)
-    if (!this.#records.has(text)) {
-      this.#records.set(text, this.#store.record(slot, key))
+    const cacheKey = slot + keyText(key)
+    if (!this.#records.has(cacheKey)) {
+      this.#records.set(cacheKey, this.#store.record(slot, key))
     }
 
-    return this.#records.get(text)
+    return this.#records.get(cacheKey)
   }
 
   ownProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const text = keyText(key) + keyText(peer)
-    if (!this.#providerRows.has(text)) {
-      this.#providerRows.set(text, this.#store.provider(key, peer))
+    const cacheKey = keyText(key) + keyText(peer)
+    if (!this.#providerRows.has(cacheKey)) {
+      this.#providerRows.set(cacheKey, this.#store.provider(key, peer))
     }
 
-    return this.#providerRows.get(text)
+    return this.#providerRows.get(cacheKey)
   }
 
   putRecord(row: RecordRow): void {
@@ -171,6 +180,9 @@ export class RecordView {
     this.#providerRows.set(keyText(key) + keyText(peer), undefined)
   }
 
+  // ---- our rows and the parent's together -------------------------------------------------------
+
+  /** Answers a lookup, either for a request to this shard or for a child. */
   find(lookup: ShardLookup): Finding {
     switch (lookup.kind) {
       case 'record': {
@@ -203,7 +215,7 @@ export class RecordView {
   }
 
   /** Returns the first record in the wanted slots that has not expired. */
-  first(
+  firstLiveRecord(
     request: ShardRequest & { readonly kind: 'get' },
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     const { key, of = 'any' } = request
@@ -253,6 +265,7 @@ export class RecordView {
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
+  /** Like `recordHidesUntilMs`, for a provider. */
   providerHidesUntilMs(key: Key, peer: Uint8Array): number {
     const own = this.ownProvider(key, peer)
     if (own !== undefined) {
@@ -277,8 +290,8 @@ export class RecordView {
     const own = this.#store.providers(lookup.key)
     const peers = new Set(own.map(({ peer }) => keyText(peer)))
     const inherited = this.#findings.get(lookup) ?? NOTHING
-    const older = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
-    const providers = [...own, ...older].filter((row) => isLive(row, this.#nowMs))
+    const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
+    const providers = [...own, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
     // Collect the signed heads of these providers, from the parent's answer or from our own store.
     const heads = new Map<string, HeadRow>(inherited.heads.map((head) => [keyText(head.id), head]))
@@ -310,6 +323,7 @@ export class RecordView {
       }
     }
 
+    // Add the parent's announcements, except those that a row of our own has replaced.
     for (const row of this.#findings.get(lookup)?.records ?? []) {
       if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined) {
         rows.push(row)

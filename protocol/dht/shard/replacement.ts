@@ -48,10 +48,10 @@ function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
 }
 
 /**
- * `leave` means that the stored record has the same content and enough lifetime left, so nothing
- * needs to be written.
+ * `unchanged` means that the stored record has the same content and enough lifetime left, so
+ * nothing needs to be written.
  */
-type WriteVerdict = 'write' | 'leave' | 'stale'
+type WriteVerdict = 'write' | 'unchanged' | 'stale'
 
 /** Compares a new row with the stored one. The stored row must not have expired. */
 export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
@@ -59,27 +59,30 @@ export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number)
     return next.sequence > existing.sequence ? 'write' : 'stale'
   }
 
-  const order = compareBytes(next.digest, existing.digest)
+  // The sequence numbers are equal. A refresh has the same content and only a different lifetime.
+  const digestOrder = compareBytes(next.digest, existing.digest)
   const isRefresh =
     next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes))
   if (isRefresh) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
   }
 
-  if (order === 0) {
-    return 'leave'
+  const isIdentical = digestOrder === 0
+  if (isIdentical) {
+    return 'unchanged'
   }
 
   // IPNS republishes a record with the same sequence number and a later expiry.
   if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
   }
 
   if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) {
     return 'stale'
   }
 
-  return order > 0 ? 'write' : 'stale'
+  // Two different records have the same sequence number. Everyone prefers the greater digest.
+  return digestOrder > 0 ? 'write' : 'stale'
 }
 
 /**

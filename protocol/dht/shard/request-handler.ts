@@ -1,5 +1,8 @@
 // Executes a single request on a leaf shard and writes the resulting rows. By this point, the view
 // already holds everything that is needed from the parent.
+//
+// A "leaf" is a shard that has not split. The "view" overlays its rows on those that its parent
+// still holds from before the split. A "head" is the signed part of a provider list.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
@@ -55,7 +58,7 @@ export function executeRequest(context: ShardContext, request: ShardRequest): Sh
       return provide(context, request)
 
     case 'providers':
-      return providers(context, request)
+      return findProviders(context, request)
 
     case 'closest': {
       const { records } = context.view.find({
@@ -107,7 +110,7 @@ function get(
   { view }: ShardContext,
   request: ShardRequest & { readonly kind: 'get' },
 ): ShardAnswer {
-  const row = view.first(request)
+  const row = view.firstLiveRecord(request)
   return row === undefined
     ? { kind: 'nothing' }
     : { kind: 'record', bytes: row.bytes, expiresAtMs: row.expiresAtMs }
@@ -129,10 +132,12 @@ function put(
     return refusal('stale')
   }
 
-  if (verdict === 'leave' && existing !== undefined) {
+  if (verdict === 'unchanged' && existing !== undefined) {
     return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
   }
 
+  // `existing` may be the parent's row. Only a row of our own, even an expired one, is overwritten
+  // and frees its space.
   const replaced = view.ownRecord(next.slot, next.key)
   if (replaced === undefined && context.isFull) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
@@ -147,18 +152,19 @@ function put(
   }
 
   if (replaced !== undefined) {
-    quota.note(replaced.owner, -1, -bytesOfRecord(replaced))
+    quota.addUsage(replaced.owner, -1, -bytesOfRecord(replaced))
   }
 
-  quota.note(next.owner, 1, bytesOfRecord(next))
+  quota.addUsage(next.owner, 1, bytesOfRecord(next))
 
+  // The row must outlive any older record in the parent, which would otherwise reappear.
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
   view.putRecord({ ...next, endsAtMs })
 
   return { kind: 'stored', expiresAtMs: next.expiresAtMs, isNew: true }
 }
 
-function providers(
+function findProviders(
   { view, selection }: ShardContext,
   request: ShardRequest & { readonly kind: 'providers' },
 ): ShardAnswer {
@@ -214,22 +220,27 @@ function provide(
 
   const planned: PlannedWrite[] = []
   let accepted = 0
-  let firstEndMs = Number.POSITIVE_INFINITY
+  let earliestExpiryMs = Number.POSITIVE_INFINITY
 
   for (const provided of distinctKeys(request.keys)) {
     const existing = context.view.provider(provided.key, head.peer)
-    if (existing !== undefined && existing.createdMs > head.createdMs) {
+    const hasNewerList = existing !== undefined && existing.createdMs > head.createdMs
+    if (hasNewerList) {
       continue
     }
 
-    const isFresh =
+    // An early refresh is accepted without being written, because writes are expensive.
+    const hasEnoughLifetime =
       existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
-    if (!isFresh) {
+    if (!hasEnoughLifetime) {
       planned.push(planWrite(context, head, provided, expiresAtMs))
     }
 
     accepted++
-    firstEndMs = Math.min(firstEndMs, isFresh ? existing.expiresAtMs : expiresAtMs)
+    earliestExpiryMs = Math.min(
+      earliestExpiryMs,
+      hasEnoughLifetime ? existing.expiresAtMs : expiresAtMs,
+    )
   }
 
   if (accepted === 0) {
@@ -237,10 +248,11 @@ function provide(
   }
 
   const isNew = planned.length > 0
-  const rejected = isNew ? writeProviders(context, head, planned) : undefined
-  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew, accepted }
+  const refused = isNew ? writeProviders(context, head, planned) : undefined
+  return refused ?? { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew, accepted }
 }
 
+/** Works out the row for one key and what it displaces, without writing anything yet. */
 function planWrite(
   { store, view, selection, nowMs }: ShardContext,
   head: ProvidedHead,
@@ -302,7 +314,7 @@ function writeProviders(
         continue
       }
 
-      quota.note(removed.peer, -1, -bytesOfProvider(removed))
+      quota.addUsage(removed.peer, -1, -bytesOfProvider(removed))
       quota.releaseHead(removed.head, 1)
     }
 
@@ -310,7 +322,7 @@ function writeProviders(
       view.removeProvider(evicted)
     }
 
-    quota.note(row.peer, 1, bytesOfProvider(row))
+    quota.addUsage(row.peer, 1, bytesOfProvider(row))
     view.putProvider(row)
   }
 

@@ -11,23 +11,25 @@ import { NEVER } from '../../core/base/units.ts'
 const SHARD_SPLIT_REPORT_BASE_MS = 2_000
 const SHARD_SPLIT_REPORT_MAX_MS = 300_000
 
+const IMMEDIATELY = 0
+
 export class SplitNotifier {
   readonly #unreported = new Set<string>()
-  #atMs = 0
+  #nextReportAtMs = IMMEDIATELY
   #tries = 0
 
   get atMs(): number {
-    return this.#unreported.size === 0 ? NEVER : this.#atMs
+    return this.#unreported.size === 0 ? NEVER : this.#nextReportAtMs
   }
 
   add(prefix: string): void {
     this.#unreported.add(prefix)
     this.#tries = 0
-    this.#atMs = 0
+    this.#nextReportAtMs = IMMEDIATELY
   }
 
   /** Returns the splits to report now, and schedules the next report. */
-  due(nowMs: number): string[] {
+  takeDue(nowMs: number): string[] {
     if (this.atMs > nowMs) {
       return []
     }
@@ -44,9 +46,10 @@ export class SplitNotifier {
     this.#tries = 0
   }
 
+  /** Delays the next report, for longer after each unconfirmed one. */
   postpone(nowMs: number): void {
     const delayMs = backoffMs(this.#tries, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
     this.#tries++
-    this.#atMs = nowMs + delayMs
+    this.#nextReportAtMs = nowMs + delayMs
   }
 }

@@ -1,5 +1,8 @@
 // Types of a DHT shard: its rows and store, its messages to its parent, and the inputs and effects
 // of its machine.
+//
+// When a shard splits, it becomes the parent of two children. It keeps its rows until they expire,
+// and the children look them up there. A parent with no rows left is "drained".
 
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
@@ -45,6 +48,9 @@ export interface ProviderRow {
   readonly peer: Uint8Array
   /** The id of the signed head of the provider list that contains this key. */
   readonly head: Uint8Array
+  /**
+   * The key's position in that list. Together with the Merkle `path`, it proves the key is in it.
+   */
   readonly index: number
   readonly path: Uint8Array
   readonly region: string
@@ -54,6 +60,7 @@ export interface ProviderRow {
   readonly endsAtMs: number
 }
 
+/** The signed part of a provider list, which is stored once for all of the list's keys. */
 export interface HeadRow {
   readonly id: Uint8Array
   readonly peer: Uint8Array
@@ -88,6 +95,7 @@ export interface SweepCursor {
   readonly after: { readonly slot: Slot; readonly key: Key; readonly peer: Uint8Array } | undefined
 }
 
+/** The outcome of sweeping one page of a table. */
 export interface Swept {
   /** Deleted rows. */
   readonly gone: readonly {
@@ -96,6 +104,7 @@ export interface Swept {
     readonly bytes: number
     readonly head?: Uint8Array
   }[]
+  /** Number of rows that stay. */
   readonly left: number
   /** The earliest time at which one of the remaining rows may be deleted. */
   readonly earliestEndMs: number
@@ -185,13 +194,29 @@ export type ParentAnswer =
 
 // ---- the machine --------------------------------------------------------------------------------
 
+export interface ShardStats {
+  /** True until the shard splits. */
+  readonly isLeaf: boolean
+  readonly leaves: number
+  /** Number of known splits of this shard and its descendants. */
+  readonly version: number
+  readonly records: number
+  readonly bytes: number
+  /** Number of requests that are waiting for the parent. */
+  readonly held: number
+  /** The average request rate. */
+  readonly perSecond: number
+}
+
 /** `Origin` and `Child` are opaque handles with which the host identifies the caller to answer. */
 export type ShardInput<Origin, Child> =
+  /** A Worker has called with a batch of requests. */
   | {
       readonly kind: 'requests'
       readonly origin: Origin
       readonly requests: readonly ShardRequest[]
     }
+  /** A child asks for rows from before the split. */
   | {
       readonly kind: 'childLookups'
       readonly child: Child
@@ -205,6 +230,7 @@ export type ShardInput<Origin, Child> =
     }
   /** A child, or a shard below it, has split. */
   | { readonly kind: 'childSplit'; readonly prefixes: readonly string[] }
+  /** The outcome of a `reportSplit` effect. */
   | { readonly kind: 'splitReported'; readonly prefixes: readonly string[]; readonly ok: boolean }
   | { readonly kind: 'wake' }
 
@@ -212,12 +238,14 @@ export type ShardEffect<Origin, Child> =
   | { readonly kind: 'answer'; readonly to: Origin; readonly answers: readonly ShardAnswer[] }
   /** `answer` is undefined if the shard is busy. */
   | { readonly kind: 'answerChild'; readonly to: Child; readonly answer: ParentAnswer | undefined }
+  /** The host should call the parent, and reply with `parentAnswered` under the same token. */
   | {
       readonly kind: 'queryParent'
       readonly token: number
       readonly parent: string
       readonly lookups: readonly ShardLookup[]
     }
+  /** The host should tell the parent about these splits, and reply with `splitReported`. */
   | { readonly kind: 'reportSplit'; readonly parent: string; readonly prefixes: readonly string[] }
   /** The store threw an error. The affected requests are answered with `internal`. */
   | { readonly kind: 'storeFailed'; readonly error: unknown }

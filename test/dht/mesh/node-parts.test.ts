@@ -126,28 +126,28 @@ describe('routing table', () => {
     expect(table.next(key, (entry) => entry === first)).toBe(second)
 
     for (let i = 0; i < 3; i++) {
-      table.faulted(first!)
+      table.addFault(first!)
     }
 
     expect(table.next(key, () => false)).toBe(second)
     expect(table.next(key, (entry) => entry !== first)).toBe(first)
-    table.answered(first!)
+    table.forgiveFault(first!)
     expect(table.next(key, () => false)).toBe(first)
   })
 
   it('lists the empty buckets that are farther away than the four closest nodes', () => {
     const table = new RoutingTable(ORIGIN)
-    expect(table.empty).toEqual([])
+    expect(table.emptyBuckets).toEqual([])
 
     for (const [i, bits] of [0, 2, 5, 6, 7, 7].entries()) {
       table.add(i, sharing(bits), undefined, 0)
     }
 
-    expect(table.empty).toEqual([1, 3, 4])
+    expect(table.emptyBuckets).toEqual([1, 3, 4])
     table.remove(1)
-    expect(table.empty).toEqual([1, 2, 3, 4])
+    expect(table.emptyBuckets).toEqual([1, 2, 3, 4])
     table.remove(5)
-    expect(table.empty).toEqual([]) // With only four neighbours, no bucket is reported as empty.
+    expect(table.emptyBuckets).toEqual([]) // With only four neighbours, no bucket is reported as empty.
   })
 
   it("rate-limits each neighbour's messages and bytes, and allows more as time passes", () => {

@@ -394,7 +394,7 @@ class Asked {
 
     const answer = call.answers?.[0]
     if (answer?.kind === 'moved') {
-      this.#leaves.note(answer)
+      this.#leaves.learn(answer)
       request.call = this.#call(key, sequence)
       this.#open.push(request)
     } else if (sequence === undefined) {

@@ -252,7 +252,7 @@ export class Caller {
         return answer
       }
 
-      this.leaves.note(answer)
+      this.leaves.learn(answer)
     }
 
     throw new Error('the request was redirected too many times')

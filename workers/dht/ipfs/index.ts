@@ -24,43 +24,20 @@ import { withSource } from '../verified-requests.ts'
 import type { PeerEntry } from './peer-lists.ts'
 import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
-/**
- * Returns undefined if the record is malformed, expired, or not signed with the name's key. The
- * library is loaded on first use, because most edges never receive an IPNS record.
- */
-async function verifyIpns(
-  name: Uint8Array,
-  record: Uint8Array,
-): Promise<Verified<IpnsRecord> | undefined> {
-  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
-    await Promise.all([
-      import('ipns/validator'),
-      import('ipns'),
-      import('multiformats/hashes/digest'),
-    ])
-
-  try {
-    await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
-    const { sequence, validity } = unmarshalIPNSRecord(record)
-    const bytes = encodeIpns({ name, record })
-
-    return {
-      kind: 'ipns',
-      key: await ipnsKey(hash, name),
-      sequence,
-      digest: await hash.sha256(bytes),
-      expiresAtMs: Date.parse(validity),
-      bytes,
-    } as Verified<IpnsRecord>
-  } catch {
-    return undefined
-  }
-}
-
+/** The codec of a CID that names a libp2p public key. */
 const LIBP2P_KEY = 0x72
 const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
 /** Readers cache an IPNS record for at most this long, because its owner may replace it. */
 const IPNS_CACHE_SECONDS_MAX = 60
+
+/** Any other refusal is reported as 422. */
+const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
+  stale: 409,
+  'rate-limited': 429,
+  internal: 500,
+  busy: 503,
+  'over-quota': 507,
+}
 
 const query = { network: s.networkName }
 const filters = {
@@ -74,7 +51,7 @@ const filters = {
     s.text(),
   ),
 }
-const peers = (field: string): s.Body => ({
+const peerListBody = (field: string): s.Body => ({
   description: 'Peers with their addresses',
   content: { [s.JSON_TYPE]: s.object({ [field]: s.list(RoutedPeer) }), [NDJSON]: RoutedPeer },
 })
@@ -89,7 +66,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { cid: s.described('A CID', s.text()) },
       query: filters,
-      responses: { 200: peers('Providers') },
+      responses: { 200: peerListBody('Providers') },
       errors: { 422: ['unprocessable'] },
       handler: findProviders,
     },
@@ -98,7 +75,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { peer: s.described('A PeerId, as a CID or in base58', s.text()) },
       query: filters,
-      responses: { 200: peers('Peers') },
+      responses: { 200: peerListBody('Peers') },
       errors: { 422: ['unprocessable'] },
       handler: findPeer,
     },
@@ -107,7 +84,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { key },
       query: filters,
-      responses: { 200: peers('Peers') },
+      responses: { 200: peerListBody('Peers') },
       errors: { 422: ['unprocessable'] },
       handler: findClosestPeers,
     },
@@ -145,15 +122,17 @@ const refuseBadKey = (c: EdgeContext) =>
 const refuseFailure = (c: EdgeContext) =>
   refuse(c, 500, 'internal', 'the DHT did not answer; try again')
 
+// ---- providers and peers
+
 async function findProviders(c: EdgeContext): Promise<Response> {
-  const named = parseKey(c.req.param('cid') ?? '')
-  if (named === undefined) {
+  const parsed = parseKey(c.req.param('cid') ?? '')
+  if (parsed === undefined) {
     return refuseBadKey(c)
   }
 
   const near = regionOf(c.req.raw)
   const [answer] = await queryShards(c, [
-    { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...named },
+    { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...parsed },
   ])
   if (answer?.kind !== 'providers') {
     return refuseFailure(c)
@@ -161,6 +140,19 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 
   const found = answer.providers.map(({ peer }) => peer)
   return answerPeers(c, 'Providers', await describePeers(c, found))
+}
+
+/** Looks up the announced addresses of all peers in one batch. */
+async function describePeers(
+  c: EdgeContext,
+  peers: readonly Uint8Array[],
+): Promise<readonly PeerEntry[]> {
+  const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
+  const answers = await queryShards(c, requests)
+  return peers.map((peer, i) => {
+    const answer = answers[i]
+    return toPeerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
+  })
 }
 
 async function findPeer(c: EdgeContext): Promise<Response> {
@@ -217,6 +209,8 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
   const entries = answer.records.map(({ key, bytes }) => toPeerEntry(key, bytes))
   return answerPeers(c, 'Peers', entries)
 }
+
+// ---- IPNS, the mutable names of IPFS
 
 async function getIpns(c: EdgeContext): Promise<Response> {
   const name = parseIpnsName(c.req.param('name') ?? '')
@@ -275,23 +269,35 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   return refuse(c, status, code, `the record was refused: ${reason}`, { retryAfterMs })
 }
 
-const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
-  stale: 409,
-  'rate-limited': 429,
-  internal: 500,
-  busy: 503,
-  'over-quota': 507,
-}
+/**
+ * Returns undefined if the record is malformed, expired, or not signed with the name's key. The
+ * library is loaded on first use, because most edges never receive an IPNS record.
+ */
+async function verifyIpns(
+  name: Uint8Array,
+  record: Uint8Array,
+): Promise<Verified<IpnsRecord> | undefined> {
+  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
+    await Promise.all([
+      import('ipns/validator'),
+      import('ipns'),
+      import('multiformats/hashes/digest'),
+    ])
 
-/** Looks up the announced addresses of all peers in one batch. */
-async function describePeers(
-  c: EdgeContext,
-  peers: readonly Uint8Array[],
-): Promise<readonly PeerEntry[]> {
-  const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
-  const answers = await queryShards(c, requests)
-  return peers.map((peer, i) => {
-    const answer = answers[i]
-    return toPeerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
-  })
+  try {
+    await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
+    const { sequence, validity } = unmarshalIPNSRecord(record)
+    const bytes = encodeIpns({ name, record })
+
+    return {
+      kind: 'ipns',
+      key: await ipnsKey(hash, name),
+      sequence,
+      digest: await hash.sha256(bytes),
+      expiresAtMs: Date.parse(validity),
+      bytes,
+    } as Verified<IpnsRecord>
+  } catch {
+    return undefined
+  }
 }

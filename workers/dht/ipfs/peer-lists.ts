@@ -14,11 +14,13 @@ export const RoutedPeer = s.object(
 )
 export type PeerEntry = s.TypeOf<typeof RoutedPeer>
 
+/** The multihash header of a SHA-256 digest: the function's code and the digest's length. */
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 /** Cache lifetimes of non-empty and empty responses. */
 const FOUND_SECONDS = 300
 const EMPTY_SECONDS = 15
 export const NDJSON = 'application/x-ndjson'
+/** In a filter, this word matches peers that list no protocols or no addresses. */
 const UNKNOWN = 'unknown'
 
 /** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
@@ -29,6 +31,7 @@ export function toPeerEntry(peer: Uint8Array, record: Uint8Array | undefined): P
     Schema: 'peer',
     // IPFS writes PeerIds without the multibase prefix.
     ID: base58btc.baseEncode(Uint8Array.from([...MULTIHASH_SHA256, ...peer])),
+    // IPFS understands only multiaddrs, which start with a slash.
     Addrs: announcement?.addresses.filter((address) => address.startsWith('/')) ?? [],
     Protocols: announcement?.capabilities ?? [],
   }
@@ -47,10 +50,9 @@ function parseFilters(c: EdgeContext): Filters {
 /** Returns the peer with only its wanted addresses, or undefined if it is filtered out. */
 function applyFilters(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
   const { Addrs, Protocols } = peer
-  const wantsProtocol =
-    protocols.length === 0 ||
-    protocols.some((name) => (name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)))
-  if (!wantsProtocol) {
+  const matchesProtocol = (name: string) =>
+    name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)
+  if (protocols.length > 0 && !protocols.some(matchesProtocol)) {
     return undefined
   }
 
@@ -75,7 +77,8 @@ function passesFilters(address: string, filters: readonly string[]): boolean {
   const parts = new Set(address.split('/'))
   const wanted = filters.filter((filter) => !filter.startsWith('!') && filter !== UNKNOWN)
 
-  if (filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))) {
+  const isExcluded = filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))
+  if (isExcluded) {
     return false
   }
 
@@ -97,7 +100,8 @@ export function answerPeers(
   // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
   c.header('Vary', 'Accept', { append: true })
 
-  if (!(c.req.header('Accept') ?? '').includes(NDJSON)) {
+  const acceptsNdjson = (c.req.header('Accept') ?? '').includes(NDJSON)
+  if (!acceptsNdjson) {
     return c.json({ [list]: entries }, 200, headers)
   }
 

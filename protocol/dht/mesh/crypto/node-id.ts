@@ -11,6 +11,8 @@
 // puzzles. Splitting would be unsafe here, because finding two nonces per puzzle would yield 65,536
 // node ids for only twice the work. With a single puzzle, every id costs the full work, although
 // the time needed to find a nonce varies more.
+//
+// The "era" is the number of the week. A peer proves its id with a "claim": an era and its nonce.
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
@@ -29,6 +31,7 @@ export const DHT_NODE_ERA_MS = 7 * 24 * 3_600_000
  */
 export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
+/** The index of the only puzzle, which is the 0 in the formula above. */
 const FIRST_PUZZLE = Uint8Array.of(0)
 
 /** Returns the era that a time falls in, which is the number of whole weeks since 1970. */

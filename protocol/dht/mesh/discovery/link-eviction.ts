@@ -12,22 +12,23 @@ export interface LinkedNode<P> {
 /**
  * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often
  * cannot displace everyone else. Among the candidates, the oldest link in the fullest bucket is
- * chosen. Links to the `nearest` closest nodes are never closed. Returns undefined if no link can
- * be closed.
+ * chosen. Links to the `protectedCount` closest nodes are never closed. Returns undefined if no
+ * link can be closed.
  */
 export function leastUsefulPeer<P>(
   self: Uint8Array,
   linked: readonly LinkedNode<P>[],
-  nearest: number,
+  protectedCount: number,
   mayClose: (peer: P) => boolean = () => true,
 ): P | undefined {
   const nearestFirst = linked.toSorted((a, b) => compareDistance(a.node, b.node, self))
-  const distant = nearestFirst.slice(nearest)
+  const distant = nearestFirst.slice(protectedCount)
 
-  const sizes = new Map<number, number>()
-  const bucketSize = ({ node }: LinkedNode<P>) => sizes.get(sharedBits(self, node)) ?? 0
+  // A bucket consists of the nodes whose ids share the same number of leading bits with ours.
+  const bucketSizes = new Map<number, number>()
+  const bucketSize = ({ node }: LinkedNode<P>) => bucketSizes.get(sharedBits(self, node)) ?? 0
   for (const link of distant) {
-    sizes.set(sharedBits(self, link.node), bucketSize(link) + 1)
+    bucketSizes.set(sharedBits(self, link.node), bucketSize(link) + 1)
   }
 
   const isLessUseful = (link: LinkedNode<P>, other: LinkedNode<P>) =>

@@ -14,146 +14,32 @@
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
-import type { Machine, Random } from '../../../core/base/machine-interface.ts'
+import type { Machine } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
 import { NEVER } from '../../../core/base/units.ts'
-import { bitAt, compareBytes, leadingBits, sharedBits } from '../../key-space.ts'
+import { compareBytes, sharedBits } from '../../key-space.ts'
+import {
+  DISCOVERY_BITS_MAX,
+  DISCOVERY_BUSY_MS,
+  DISCOVERY_IDLE_MS,
+  DISCOVERY_LONELY_MS,
+  DISCOVERY_MARKERS,
+  DISCOVERY_NEAREST,
+  DISCOVERY_OTHERS_MIN,
+  DISCOVERY_RESIDENTS_MAX,
+  DISCOVERY_RETRY_MS,
+  DISCOVERY_RETURNED_MS,
+  DISCOVERY_SPREAD_MS,
+  FAILURE_PAUSE_MS,
+} from './limits.ts'
 import type { LinkedNode } from './link-eviction.ts'
 import { leastUsefulPeer } from './link-eviction.ts'
-import type { Bits, DiscoveryMember } from './room-view.ts'
+import { bucketRoom, childRoom, ROOT_ROOM } from './room-names.ts'
+import type { Bits } from './room-view.ts'
 import { RoomView } from './room-view.ts'
+import type { DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.ts'
 
-interface DiscoveryConfig {
-  readonly self: Uint8Array
-  readonly random: Random
-  /** Returns false while the pool of links is full. */
-  readonly hasCapacity: () => boolean
-  /**
-   * Returns true if a link to the peer recently failed, or was recently released because the mesh
-   * did not need it.
-   */
-  readonly isBackingOff: (peer: string) => boolean
-}
-
-export type DiscoveryInput =
-  | { readonly kind: 'begin' }
-  /**
-   * The node has joined the room. All members that were already there have been reported with
-   * `seen`.
-   */
-  | { readonly kind: 'entered'; readonly room: Bits }
-  /**
-   * The node is no longer in the room, or could not join it: the room is full, the edge refused the
-   * join, or the edge is unreachable.
-   */
-  | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
-  /** A member joined, or changed its metadata. */
-  | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
-  | { readonly kind: 'gone'; readonly room: Bits; readonly peer: string }
-  /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
-  | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
-  | { readonly kind: 'unlinked'; readonly peer: string }
-  /** The mesh needs neighbours in these empty buckets of its routing table. */
-  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
-  /** A `connect` failed, or the peer never sent its hello. */
-  | { readonly kind: 'failed'; readonly peer: string }
-  | { readonly kind: 'wake' }
-
-export type DiscoveryEffect =
-  | { readonly kind: 'enter'; readonly room: Bits }
-  | { readonly kind: 'leave'; readonly room: Bits }
-  /**
-   * The host should update this node's metadata in the room to say whether the node is a marker.
-   */
-  | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
-  | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
-
-const PREFIX = 'waypost/mesh'
-
-/**
- * Returns the name of a neighbourhood's room. Applications cannot join rooms with such names
- * (protocol/core/base/names.ts).
- */
-export function neighbourhoodRoom(bits: Bits): string {
-  return bits === '' ? PREFIX : `${PREFIX}/${bits}`
-}
-
-/** Returns the child neighbourhood that contains the node id. */
-function childOf(bits: Bits, node: Uint8Array): Bits {
-  return bits + bitAt(node, bits.length)
-}
-
-/**
- * Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or `bucket + 1`
- * bits if that is more.
- */
-export function bucketRoom(
-  self: Uint8Array,
-  bucket: number,
-  depth: number,
-  random: () => number,
-): Bits {
-  // The nodes of a bucket share its first `bucket` bits with us, and differ in the next one.
-  let bits = `${leadingBits(self, bucket)}${1 - bitAt(self, bucket)}`
-  while (bits.length < depth) {
-    bits += random() < 0.5 ? '0' : '1'
-  }
-
-  return bits
-}
-
-/**
- * A neighbourhood splits when it has more residents than this, counting this node. Each of the two
- * new rooms then has about 64 residents.
- */
-export const DISCOVERY_RESIDENTS_MAX = 128
-/**
- * Number of residents that stay behind in a split room to direct joining nodes to its two child
- * rooms. It is unlikely that all eight leave at the same time.
- */
-export const DISCOVERY_MARKERS = 8
-/**
- * If a node's neighbourhood has fewer than this many other residents for DISCOVERY_LONELY_MS, the
- * node moves back to the parent neighbourhood.
- */
-export const DISCOVERY_OTHERS_MIN = 4
-export const DISCOVERY_LONELY_MS = 120_000
-/**
- * A node that has moved back to the parent neighbourhood stays there for this long, even though
- * that room has split. This gives other isolated nodes time to find it.
- */
-export const DISCOVERY_RETURNED_MS = 600_000
-/**
- * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. With 64 nodes per
- * room, prefixes of this length are enough for four million nodes.
- */
-export const DISCOVERY_BITS_MAX = 16
-/**
- * When a room splits, its members move at random times within this period, so that they do not all
- * join the new rooms at once.
- */
-export const DISCOVERY_SPREAD_MS = 10_000
-/**
- * Number of nearest residents that a node connects to. With fewer links, the nodes around a key
- * would not be connected to each other.
- */
-export const DISCOVERY_NEAREST = 4
-/**
- * A node that cannot join its neighbourhood, or was removed from it, tries again after this time.
- */
-export const DISCOVERY_RETRY_MS = 30_000
-/**
- * Minimum pause after a failure. The pool's longer backoff does not cover a peer that the host can
- * no longer find, such as a member whose `gone` has yet to arrive.
- */
-const FAILURE_PAUSE_MS = 1_000
-/**
- * Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a
- * member has joined.
- */
-export const DISCOVERY_BUSY_MS = 1_000
-export const DISCOVERY_IDLE_MS = 15_000
-
+/** A temporary visit to another room, to find a neighbour for an empty bucket. */
 interface BucketSearch {
   readonly bucket: number
   readonly room: RoomView
@@ -167,15 +53,18 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   /** When each peer that has just failed may be tried again. */
   readonly #pausedUntilMs = new Map<string, number>()
   #neighbourhood: RoomView | undefined
+  /** The split room in which this node has stayed behind as a marker. */
   #markedRoom: RoomView | undefined
   #search: BucketSearch | undefined
-  #wanted: readonly number[] = []
+  #wantedBuckets: readonly number[] = []
   /** When to join a neighbourhood, if the node is in none. */
   #joinAtMs = NEVER
   /** When to move to the child neighbourhood after a split. */
-  #deeperAtMs: number | undefined
+  #moveToChildAtMs: number | undefined
+  /** Since when the neighbourhood has had too few residents. */
   #lonelySinceMs: number | undefined
-  #returnedUntilMs = 0
+  /** After moving back to a parent room, the node stays until this time although it has split. */
+  #ignoreSplitUntilMs = 0
   #nowMs = 0
   #effects: DiscoveryEffect[] = []
 
@@ -184,11 +73,12 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#joinAtMs === NEVER) {
+    const hasBegun = this.#joinAtMs !== NEVER
+    if (!hasBegun) {
       return undefined
     }
 
-    const isBusy = this.#search !== undefined || this.#deeperAtMs !== undefined
+    const isBusy = this.#search !== undefined || this.#moveToChildAtMs !== undefined
     const hasRecentJoins = this.#neighbourhood?.hasRecentJoins(this.#nowMs) === true
     return this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
   }
@@ -219,12 +109,12 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       }
     }
 
-    this.#receive(input)
-    this.#settle()
+    this.#applyInput(input)
+    this.#advance()
     return this.#effects
   }
 
-  #receive(input: DiscoveryInput): void {
+  #applyInput(input: DiscoveryInput): void {
     switch (input.kind) {
       case 'begin':
         this.#joinAtMs = this.#nowMs
@@ -260,15 +150,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         return
 
       case 'wanted':
-        this.#wanted = input.buckets
+        this.#wantedBuckets = input.buckets
         return
     }
   }
 
-  #settle(): void {
+  /** Runs after every input, and takes whichever steps have become due. */
+  #advance(): void {
     if (this.#neighbourhood === undefined) {
       if (this.#nowMs >= this.#joinAtMs) {
-        this.#moveTo('')
+        this.#moveTo(ROOT_ROOM)
       }
 
       return
@@ -291,6 +182,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#fillBuckets(this.#neighbourhood)
   }
 
+  // ---- moving between neighbourhoods ------------------------------------------------------------
+
   /**
    * Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes
    * an ordinary resident.
@@ -305,7 +198,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#neighbourhood = this.#enter(bits)
     }
 
-    this.#deeperAtMs = undefined
+    this.#moveToChildAtMs = undefined
     this.#lonelySinceMs = undefined
   }
 
@@ -315,20 +208,21 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #splitIfCrowded(neighbourhood: RoomView): void {
     const { bits } = neighbourhood
-    if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#returnedUntilMs) {
+    if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#ignoreSplitUntilMs) {
       return
     }
 
     const residents = neighbourhood.residents
-    const markers = residents.filter(({ isMarker }) => isMarker).length
-    if (markers === 0) {
-      this.#deeperAtMs = undefined
+    const markerCount = residents.filter(({ isMarker }) => isMarker).length
+    if (markerCount === 0) {
+      this.#moveToChildAtMs = undefined
 
       // All residents choose the same markers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
       const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
-      if (isFull && lowerIds.length < DISCOVERY_MARKERS) {
-        this.#moveDeeper(neighbourhood, { staysBehind: true })
+      const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
+      if (isFull && isChosenAsMarker) {
+        this.#moveToChild(neighbourhood, { staysBehind: true })
       }
 
       return
@@ -338,14 +232,15 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     // random times, so that they do not all join it together.
     const hasJustJoined = neighbourhood.enteredAtMs === this.#nowMs
     const waitMs = hasJustJoined ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
-    this.#deeperAtMs ??= this.#nowMs + waitMs
+    this.#moveToChildAtMs ??= this.#nowMs + waitMs
 
-    if (this.#nowMs >= this.#deeperAtMs) {
-      this.#moveDeeper(neighbourhood, { staysBehind: markers < DISCOVERY_MARKERS })
+    if (this.#nowMs >= this.#moveToChildAtMs) {
+      this.#moveToChild(neighbourhood, { staysBehind: markerCount < DISCOVERY_MARKERS })
     }
   }
 
-  #moveDeeper(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
+  /** A node can be a marker in only one room. If it already is one, it leaves regardless. */
+  #moveToChild(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
     if (staysBehind && this.#markedRoom === undefined) {
       this.#markedRoom = neighbourhood
       this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
@@ -353,7 +248,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#leave(neighbourhood)
     }
 
-    this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
+    this.#moveTo(childRoom(neighbourhood.bits, this.#config.self))
   }
 
   /**
@@ -374,7 +269,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return
     }
 
-    this.#returnedUntilMs = this.#nowMs + DISCOVERY_RETURNED_MS
+    this.#ignoreSplitUntilMs = this.#nowMs + DISCOVERY_RETURNED_MS
     this.#leave(neighbourhood)
     this.#moveTo(neighbourhood.bits.slice(0, -1))
   }
@@ -388,7 +283,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     } else if (neighbourhood?.bits === bits) {
       // Treat a full room as if it had split, since the child neighbourhood will have space.
       if (isFull && bits.length < DISCOVERY_BITS_MAX) {
-        return this.#moveTo(childOf(bits, this.#config.self))
+        return this.#moveTo(childRoom(bits, this.#config.self))
       }
 
       this.#neighbourhood = undefined
@@ -396,6 +291,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
+  // ---- choosing neighbours ----------------------------------------------------------------------
+
+  /**
+   * Makes sure that we are linked to the nearest residents, passing over those that failed lately.
+   */
   #connectToNearest(neighbourhood: RoomView): void {
     let nearCount = 0
     for (const { peer } of neighbourhood.nearest) {
@@ -421,12 +321,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
 
-    for (const bucket of this.#wanted) {
+    for (const bucket of this.#wantedBuckets) {
       if (this.#isFilled(bucket)) {
         continue
       }
 
-      if (bucket >= neighbourhood.bits.length) {
+      const isWithinNeighbourhood = bucket >= neighbourhood.bits.length
+      if (isWithinNeighbourhood) {
         this.#connectToBucket(neighbourhood, bucket)
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const { self, random } = this.#config
@@ -436,8 +337,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
 
     // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again
-    // later.
-    this.#wanted = this.#wanted.filter(
+    // later. So only the distant buckets whose search has yet to start remain.
+    this.#wantedBuckets = this.#wantedBuckets.filter(
       (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
     )
   }
@@ -469,16 +370,19 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     this.#endSearch(search)
 
-    // Halve the part of the prefix that goes beyond the bucket's own.
+    // If the room had nobody to try, that part of the key space may not have split so deeply. Try a
+    // larger room, by halving the part of the prefix that goes beyond the bucket's own.
     const bucketBits = bucket + 1
     const shorterLength = bucketBits + ((room.bits.length - bucketBits) >>> 1)
-    if (shorterLength === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) {
+    const isLargestRoom = shorterLength === room.bits.length
+    if (isLargestRoom || room.hasTriedMember || !this.#config.hasCapacity()) {
       return
     }
 
     this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorterLength)) }
   }
 
+  /** Connects to a random member that belongs in the bucket. Returns true if an attempt began. */
   #connectToBucket(room: RoomView, bucket: number): boolean {
     const { self, random } = this.#config
     const candidates = room.members.filter(
@@ -510,6 +414,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       ({ node }) => sharedBits(this.#config.self, node) === bucket,
     )
   }
+
+  // ---- rooms ------------------------------------------------------------------------------------
 
   #findRoom(bits: Bits): RoomView | undefined {
     return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find(

@@ -45,6 +45,7 @@ export class RoomView {
    */
   #residents: readonly DiscoveryMember[] | undefined
   #nearest: readonly DiscoveryMember[] | undefined
+  /** When this node joined the room, or undefined while the join is still in progress. */
   enteredAtMs: number | undefined
   #lastSeenAtMs = 0
 
@@ -107,7 +108,8 @@ export class RoomView {
       return false
     }
 
-    return seenAtMs <= this.enteredAtMs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
+    const wasHereBeforeUs = seenAtMs <= this.enteredAtMs
+    return wasHereBeforeUs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
   #clearCache(): void {
@@ -115,6 +117,7 @@ export class RoomView {
     this.#nearest = undefined
   }
 
+  /** True while a member that was just seen may still be about to connect to us. */
   hasRecentJoins(nowMs: number): boolean {
     return nowMs < this.#lastSeenAtMs + DISCOVERY_CONNECT_DELAY_MS
   }

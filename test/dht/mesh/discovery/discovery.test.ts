@@ -8,14 +8,16 @@ import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
 import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
-  bucketRoom,
   DISCOVERY_LONELY_MS,
   DISCOVERY_MARKERS,
   DISCOVERY_NEAREST,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_SPREAD_MS,
+} from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import {
+  bucketRoom,
   neighbourhoodRoom,
-} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+} from '../../../../protocol/dht/mesh/discovery/room-names.ts'
 import { DiscoveryWorld, emptyBuckets, MESH, type Node } from './simulation.ts'
 
 const nearestOf = (node: Node, world: DiscoveryWorld) =>

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import {
   DISCOVERY_MARKERS,
   DISCOVERY_NEAREST,
-} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+} from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import {
   DISCOVERY_CONNECT_DELAY_MS,
   DISCOVERY_MEMBERS_MAX,

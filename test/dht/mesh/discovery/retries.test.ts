@@ -2,7 +2,7 @@
 // machine must not rely on it to end a series of failures.
 
 import { expect, it } from 'vitest'
-import { DISCOVERY_IDLE_MS } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import { DISCOVERY_IDLE_MS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { connectedPeers, joinRootRoom } from './single-machine.ts'
 
 it('waits before it connects again to a peer that has failed', () => {

@@ -9,12 +9,12 @@ import {
 } from '../../../../protocol/connections/manager/machine.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
-import {
-  type DiscoveryEffect,
-  type DiscoveryInput,
-  DiscoveryMachine,
-} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+import type {
+  DiscoveryEffect,
+  DiscoveryInput,
+} from '../../../../protocol/dht/mesh/discovery/types.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 import { World } from '../../../sim/simulator.ts'
@@ -297,5 +297,5 @@ export function emptyBuckets(node: Node): readonly number[] {
     table.add(id, other.place, undefined, 0)
   }
 
-  return table.empty
+  return table.emptyBuckets
 }

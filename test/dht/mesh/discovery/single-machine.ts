@@ -1,13 +1,13 @@
 // Drives a single discovery machine, with the test standing in for its rooms.
 
 import { expect } from 'vitest'
-import {
-  DISCOVERY_MARKERS,
-  type DiscoveryEffect,
-  type DiscoveryInput,
-  DiscoveryMachine,
-} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import { DISCOVERY_MARKERS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+import type {
+  DiscoveryEffect,
+  DiscoveryInput,
+} from '../../../../protocol/dht/mesh/discovery/types.ts'
 
 export const nodeIdStartingWith = (...first: readonly number[]) => {
   const place = new Uint8Array(32)

@@ -14,8 +14,8 @@ import {
   DISCOVERY_RETRY_MS,
   DISCOVERY_RETURNED_MS,
   DISCOVERY_SPREAD_MS,
-  DiscoveryMachine,
-} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+} from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import {
   type Bits,
   DISCOVERY_CONNECT_DELAY_MS,

@@ -1,0 +1,133 @@
+// Publishes this client's announcement, the signed record in which it tells others how to reach it
+// and what it offers, and renews it for as long as the client is open.
+
+import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { Published } from './api.ts'
+import { type ContentAddress, createCid, parseContentAddress, RAW } from './cids.ts'
+import type { Contents } from './content.ts'
+import type { Mesh } from './mesh/mesh.ts'
+import { type Names, toPublished } from './names.ts'
+import type { ClientFields } from './own-announcement.ts'
+import { ownEdges } from './own-edges.ts'
+import { type Republisher, renewAtMs } from './republisher.ts'
+
+interface AnnouncerParts {
+  readonly host: FeatureHost
+  readonly mesh: Mesh
+  readonly names: Names
+  readonly contents: Contents
+  readonly republisher: Republisher
+}
+
+interface NewAnnouncement {
+  /** Encodes the application's fields, and the client's own if they are given. */
+  readonly encode: (detectedRegion: string, clientFields?: ClientFields) => Uint8Array
+  readonly capabilities: readonly string[]
+  readonly ttlMs: number
+}
+
+interface LocalAnnouncement extends Published {
+  /** The application's part of the record. */
+  readonly encodedFields: Uint8Array
+  readonly startMs: number
+  readonly ttlMs: number
+  readonly record: Verified<SignedRecord>
+}
+
+export class Announcer {
+  readonly #parts: AnnouncerParts
+  #announced: LocalAnnouncement | undefined
+
+  constructor(parts: AnnouncerParts) {
+    this.#parts = parts
+  }
+
+  /** This client's latest announcement, or undefined once it has expired. */
+  get current(): Verified<SignedRecord> | undefined {
+    const { record, expiresAt = 0 } = this.#announced ?? {}
+    return this.#parts.host.edge.clock.dateMs() < expiresAt ? record : undefined
+  }
+
+  /** Publishes the announcement, unless it is unchanged and not yet due for renewal. */
+  async announce(announcement: NewAnnouncement, signal: AbortSignal): Promise<Published> {
+    const { encode, capabilities, ttlMs } = announcement
+    const { host } = this.#parts
+    const encodedFields = encode(await this.#detectRegion())
+
+    const last = this.#announced
+    const isSame =
+      last !== undefined && equalBytes(last.encodedFields, encodedFields) && last.ttlMs === ttlMs
+    if (isSame && host.edge.clock.dateMs() < renewAtMs(last.startMs, last.expiresAt)) {
+      return toPublished(last)
+    }
+
+    const capabilityAddresses = await Promise.all(
+      [...new Set(capabilities)].map((name) => capabilityAddress(host, name)),
+    )
+    const announced = await this.#publish(encode, capabilityAddresses, ttlMs, signal)
+    return toPublished(announced)
+  }
+
+  /**
+   * Publishes the announcement, lists this client under the addresses of its capabilities, and
+   * schedules the renewal of both.
+   */
+  async #publish(
+    encode: NewAnnouncement['encode'],
+    capabilityAddresses: readonly ContentAddress[],
+    ttlMs: number,
+    signal: AbortSignal,
+  ): Promise<LocalAnnouncement> {
+    const clientFields = {
+      node: await this.#parts.mesh.nodeClaim(),
+      edges: ownEdges(this.#parts.host),
+    }
+    const detectedRegion = await this.#detectRegion()
+    const encodedFields = encode(detectedRegion)
+    const value = encode(detectedRegion, clientFields)
+
+    const startMs = this.#parts.host.edge.clock.dateMs()
+    const listedUntilMs =
+      capabilityAddresses.length > 0
+        ? await this.#parts.contents.provide(capabilityAddresses, ttlMs, signal)
+        : NEVER
+    const published = await this.#parts.names.publish(
+      { kind: 'announcement', salt: NO_BYTES, value, ttlMs },
+      signal,
+    )
+
+    const announced = { encodedFields, startMs, ttlMs, ...published }
+    this.#announced = announced
+
+    // The listing can expire first, because the edge does not extend an entry that is renewed
+    // early.
+    const expiresAt = Math.min(published.expiresAt, listedUntilMs)
+    this.#parts.republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
+      await this.#publish(encode, capabilityAddresses, ttlMs, this.#parts.host.signal)
+      return undefined // The call above has already scheduled the next renewal.
+    })
+
+    return announced
+  }
+
+  /** Resolves to this client's region as the edge sees it, or to '' if that is unknown. */
+  async #detectRegion(): Promise<string> {
+    const edgeInfo = await this.#parts.host.edge.info()
+    return edgeInfo?.region ?? ''
+  }
+}
+
+/**
+ * Maps a capability to the address under which the peers that announce it list themselves as
+ * providers.
+ */
+export async function capabilityAddress(
+  host: FeatureHost,
+  capability: string,
+): Promise<ContentAddress> {
+  const digest = await host.suite.hash.sha256(utf8(`waypost/1 capability ${capability}`))
+  return parseContentAddress('announce', createCid(RAW, digest))
+}

@@ -1,0 +1,113 @@
+// A verdict is the verified outcome of asking one of the DHT's two sources, the edge or the mesh.
+// This file chooses between the two verdicts of a query, and turns failures into errors.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
+
+/**
+ * The outcome of verifying one source's answer. For any outcome other than `found`, the other
+ * source's answer may be used instead.
+ */
+export type Verdict<Value> =
+  | { readonly kind: 'found'; readonly value: Value }
+  | { readonly kind: 'nothing' }
+  | { readonly kind: 'refused' | 'invalid' | 'unreachable'; readonly error: unknown }
+
+/**
+ * After the mesh finds a record, the lookup waits this long for the edge, which may have a newer
+ * version.
+ */
+const EDGE_GRACE_MS = 1_000
+
+/** Refusals that are worth retrying. */
+const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
+
+export const EXPIRED_HINT =
+  'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
+
+export const NOTHING = { kind: 'nothing' } as const
+
+export const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
+
+/**
+ * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
+ * one more second to answer.
+ */
+export async function awaitBestVerdict<Value>(
+  edge: Promise<Verdict<Value>>,
+  mesh: Promise<Verdict<Value>>,
+): Promise<Verdict<Value>> {
+  // This can win the race below only if the mesh has found something. Otherwise it follows the
+  // edge.
+  const meshAfterGrace = mesh.then(async (verdict) => {
+    if (verdict.kind !== 'found') {
+      return edge
+    }
+
+    await withDeadline(edge, EDGE_GRACE_MS, () => {})
+    return verdict
+  })
+
+  const first = await Promise.race([edge, meshAfterGrace])
+  return first.kind === 'found' ? first : chooseVerdict(first, await mesh)
+}
+
+/** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
+export function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
+  if (mesh.kind === 'found') {
+    return mesh
+  }
+
+  const hasOnlyMeshAnswered = edge.kind === 'unreachable' && mesh.kind !== 'unreachable'
+  return hasOnlyMeshAnswered ? mesh : edge
+}
+
+/** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
+export function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined {
+  if (verdict.kind === 'found') {
+    return verdict.value
+  }
+
+  if (verdict.kind === 'nothing') {
+    return undefined
+  }
+
+  throw (
+    verdict.error ??
+    new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
+  )
+}
+
+export function isEmpty(answer: DhtAnswer): boolean {
+  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
+}
+
+export function isTemporary(reason: unknown): boolean {
+  return TEMPORARY_REFUSALS.includes(reason as DhtRefusal)
+}
+
+export function toRefusedVerdict({
+  reason,
+  retryAfterMs,
+}: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
+  const options: { cause: DhtRefusal; retryAfterMs?: number; hint?: string } = { cause: reason }
+  if (retryAfterMs > 0) {
+    options.retryAfterMs = retryAfterMs
+  }
+
+  if (reason === 'expired') {
+    options.hint = EXPIRED_HINT
+  }
+
+  const message = `the DHT refused the request: ${reason}`
+  return { kind: 'refused', error: new WaypostError(toErrorCode(reason), message, options) }
+}
+
+function toErrorCode(reason: DhtRefusal): WaypostError['code'] {
+  if (reason === 'quota' || reason === 'rate-limited') {
+    return reason
+  }
+
+  return isTemporary(reason) ? 'edge-unreachable' : 'not-allowed'
+}

@@ -1,0 +1,54 @@
+// The configuration, inputs and effects of the discovery machine, which finds other mesh nodes in
+// rooms at the edge. Each room is identified by the prefix that its residents' node ids share.
+
+import type { Random } from '../../../core/base/machine-interface.ts'
+import type { Bits, DiscoveryMember } from './room-view.ts'
+
+export interface DiscoveryConfig {
+  readonly self: Uint8Array
+  readonly random: Random
+  /** Returns false while the pool of links is full. */
+  readonly hasCapacity: () => boolean
+  /**
+   * Returns true if a link to the peer recently failed, or was recently released because the mesh
+   * did not need it.
+   */
+  readonly isBackingOff: (peer: string) => boolean
+}
+
+export type DiscoveryInput =
+  /** The node has its id, and may start joining rooms. */
+  | { readonly kind: 'begin' }
+  /**
+   * The node has joined the room. All members that were already there have been reported with
+   * `seen`.
+   */
+  | { readonly kind: 'entered'; readonly room: Bits }
+  /**
+   * The node is no longer in the room, or could not join it: the room is full, the edge refused the
+   * join, or the edge is unreachable.
+   */
+  | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
+  /** A member joined, or changed its metadata. */
+  | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
+  /** A member left the room. */
+  | { readonly kind: 'gone'; readonly room: Bits; readonly peer: string }
+  /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
+  | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
+  | { readonly kind: 'unlinked'; readonly peer: string }
+  /** The mesh needs neighbours in these empty buckets of its routing table. */
+  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
+  /** A `connect` failed, or the peer never sent its hello. */
+  | { readonly kind: 'failed'; readonly peer: string }
+  | { readonly kind: 'wake' }
+
+export type DiscoveryEffect =
+  /** The host should join the room, and report `entered` or `ended`. */
+  | { readonly kind: 'enter'; readonly room: Bits }
+  | { readonly kind: 'leave'; readonly room: Bits }
+  /**
+   * The host should update this node's metadata in the room to say whether the node is a marker.
+   */
+  | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
+  /** The host should connect to this member, and report `linked` or `failed`. */
+  | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
