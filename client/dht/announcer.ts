@@ -32,6 +32,7 @@ interface NewAnnouncement {
 interface LocalAnnouncement extends Published {
   /** The application's part of the record. */
   readonly encodedFields: Uint8Array
+  /** When we began to publish it, which is where its lifetime is measured from. */
   readonly startMs: number
   readonly ttlMs: number
   readonly record: Verified<SignedRecord>
@@ -81,20 +82,19 @@ export class Announcer {
     ttlMs: number,
     signal: AbortSignal,
   ): Promise<LocalAnnouncement> {
-    const clientFields = {
-      node: await this.#parts.mesh.nodeClaim(),
-      edges: ownEdges(this.#parts.host),
-    }
+    const { host, mesh, names, contents, republisher } = this.#parts
+
+    const clientFields = { node: await mesh.nodeClaim(), edges: ownEdges(host) }
     const detectedRegion = await this.#detectRegion()
     const encodedFields = encode(detectedRegion)
     const value = encode(detectedRegion, clientFields)
 
-    const startMs = this.#parts.host.edge.clock.dateMs()
+    const startMs = host.edge.clock.dateMs()
     const listedUntilMs =
       capabilityAddresses.length > 0
-        ? await this.#parts.contents.provide(capabilityAddresses, ttlMs, signal)
+        ? await contents.provide(capabilityAddresses, ttlMs, signal)
         : NEVER
-    const published = await this.#parts.names.publish(
+    const published = await names.publish(
       { kind: 'announcement', salt: NO_BYTES, value, ttlMs },
       signal,
     )
@@ -105,8 +105,8 @@ export class Announcer {
     // The listing can expire first, because the edge does not extend an entry that is renewed
     // early.
     const expiresAt = Math.min(published.expiresAt, listedUntilMs)
-    this.#parts.republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
-      await this.#publish(encode, capabilityAddresses, ttlMs, this.#parts.host.signal)
+    republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
+      await this.#publish(encode, capabilityAddresses, ttlMs, host.signal)
       return undefined // The call above has already scheduled the next renewal.
     })
 
