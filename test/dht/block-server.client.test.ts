@@ -23,7 +23,7 @@ function pair(peer: string) {
   ]
 
   const end = { resets: 0, writer: there.writable.getWriter(), reader: back.readable.getReader() }
-  const stream: Parameters<BlockServer['take']>[0] = {
+  const stream: Parameters<BlockServer['accept']>[0] = {
     peer: peer as PeerId,
     label: 'waypost/blocks',
     share: 'bulk',
