@@ -7,7 +7,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
