@@ -142,6 +142,7 @@ export async function withRetries<Answer>(
       return body as Answer
     }
 
+    // A rate limit only delays us: we wait as long as the edge asks, and do not count a failure.
     const waitMs = body?.error?.retryAfterMs ?? RETRY_MS * 2 ** failures
     const isRateLimited = response?.status === 429
     if (!isRateLimited) {
@@ -163,6 +164,7 @@ function isTransient(response: Response | undefined): boolean {
   }
 
   if (response.status >= 500) {
+    // 501 means that the edge lacks the feature, which no retry changes.
     return response.status !== 501
   }
 
@@ -205,6 +207,7 @@ async function readJson(response: Response): Promise<ResponseBody | undefined> {
   const text = await response.text().catch(() => '')
   const body: ResponseBody | undefined = unlessThrown(() => JSON.parse(text))
 
+  // The edge reports a used-up quota as JSON, but Cloudflare answers with an error page of its own.
   const quotaProblem =
     body?.error?.code === 'quota'
       ? body.error.message

@@ -33,6 +33,7 @@ export class CoalescingRequest extends IncomingMessage {
       })
     }
 
+    // As with any stream, false tells the parser to pause.
     return this.readableLength < this.readableHighWaterMark
   }
 

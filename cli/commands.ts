@@ -21,6 +21,7 @@ interface Option {
   readonly isRepeatable?: true
 }
 
+/** An option's parsed type: a list if it repeats, a string, or a boolean for a flag. */
 type Value<Declared> = Declared extends { readonly isRepeatable: true }
   ? string[]
   : Declared extends { readonly value: string }
@@ -65,8 +66,10 @@ function parse(name: string, syntax: Syntax, args: string[]) {
 
   const parsed = parseArgs({ args, options, allowPositionals: true })
 
-  const extra = parsed.positionals[syntax.args.split(' ').length]
-  if (extra !== undefined && !syntax.args.endsWith('...')) {
+  const declaredCount = syntax.args.split(' ').length
+  const isLastRepeatable = syntax.args.endsWith('...')
+  const extra = parsed.positionals[declaredCount]
+  if (extra !== undefined && !isLastRepeatable) {
     throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
   }
 

@@ -6,17 +6,16 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import {
-  closingDevVar,
-  closingSetting,
-  DEV_VARS,
-  newSecret,
-  ownDevVars,
-  refuseAccidentalOpening,
-} from './dev-vars.ts'
+  COST_NOTICE,
+  warnOfInvocationLogs,
+  warnOfLocalSecrets,
+  warnOfOpenEdge,
+  warnOfPossibleOpening,
+} from './deploy-warnings.ts'
+import { newSecret, refuseAccidentalOpening } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
-import { OPEN_TURN_RISK } from './turn-risk.ts'
 import { setUpTurn } from './turn-setup.ts'
 import {
   addDashboardToOwnWorker,
@@ -24,21 +23,6 @@ import {
   type WranglerConfig,
   writeWorker,
 } from './worker-config.ts'
-
-/**
- * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in
- * December 2026.
- */
-const COST_NOTICE = `
-What this can cost
-  A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
-  When one of these is used up, the edge fails until 00:00 UTC. A paid account is billed for the excess instead.
-  Waypost limits what clients can store, but Cloudflare counts every request, even one that Waypost refuses.
-  Only Cloudflare's own controls can limit that:
-    Spending limits, on a paid account     https://developers.cloudflare.com/workers/platform/spend-management/
-                                           https://developers.cloudflare.com/durable-objects/platform/spend-management/
-    Rate limiting rules, on your domain    https://developers.cloudflare.com/waf/rate-limiting-rules/
-  Spending limits do not cover stored data, or messages on open WebSockets. Rate limiting rules do not cover workers.dev.`
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -61,6 +45,8 @@ export async function deploy(
   }
 
   const site = await siteToDeploy(project, folder)
+
+  // We generate a Worker unless the application has one of its own.
   const worker = project.hasWorker
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
@@ -77,14 +63,14 @@ export async function deploy(
     dryRun(project, target, options)
 
     if (worker !== undefined) {
-      const hasApp = site !== undefined || project.functions !== undefined
-      const edge = hasApp ? '/edge/' : '/'
-      say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
+      const edgePath = project.hasSiteOrFunctions(site) ? '/edge/' : '/'
+      say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edgePath}`)
     }
 
     return
   }
 
+  // Open tabs still need the files of earlier releases. This one is archived only if it succeeds.
   const work = project.workFolder('deploy')
   const release = worker && addEarlierReleases(join(work, 'site'), join(work, 'releases'))
   await publish(project, target, options)
@@ -108,6 +94,7 @@ function describeWorker(
   generated: { readonly name: string; readonly path: string } | undefined,
   { isTemporary }: DeployOptions,
 ): Omit<Target, 'assetFlags'> {
+  // As in wrangler, CLOUDFLARE_ENV selects one of the configuration's environments.
   const environment = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
 
   const accountFlags = isTemporary ? ['--temporary'] : []
@@ -136,6 +123,7 @@ function dryRun(project: Project, target: Target, { withTurn }: DeployOptions): 
   }
 }
 
+/** Checks the login and the settings, creates the missing secrets, and uploads the Worker. */
 async function publish(project: Project, target: Target, options: DeployOptions): Promise<void> {
   const { vars, commandToSet } = target
   if (options.isTemporary) {
@@ -146,8 +134,11 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   const onlyAccountId = accounts.length === 1 ? accounts[0]?.id : undefined
 
   // We cannot read the values of secrets, but it is enough to know which ones are set.
-  const known = listSecrets(project, target.workerFlags)
-  const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
+  const existingSecrets = listSecrets(project, target.workerFlags)
+  const production = {
+    ...vars,
+    ...Object.fromEntries(existingSecrets.map((secret) => [secret, true])),
+  }
   refuseAccidentalOpening(
     project.folder,
     production,
@@ -159,7 +150,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
         workerName: target.name,
         accountId: target.accountId ?? onlyAccountId,
         vars,
-        secrets: known,
+        secrets: existingSecrets,
         allowsOpenEdge: options.allowsOpenTurn,
         env: process.env,
       })
@@ -171,8 +162,8 @@ async function publish(project: Project, target: Target, options: DeployOptions)
 
   const secrets = {
     // The edge could generate this one, but each new isolate would then have to fetch it.
-    PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
-    ADMIN_TOKEN: known.includes('ADMIN_TOKEN')
+    PASS_SECRET: existingSecrets.includes('PASS_SECRET') ? undefined : newSecret(),
+    ADMIN_TOKEN: existingSecrets.includes('ADMIN_TOKEN')
       ? undefined
       : newAdminToken(commandToSet('ADMIN_TOKEN')),
     ...turn?.secrets,
@@ -188,24 +179,12 @@ async function publish(project: Project, target: Target, options: DeployOptions)
     )
   }
 
-  warnOfLocalSecrets(project, [...known, ...Object.keys(turn?.secrets ?? {})], commandToSet('NAME'))
-  warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
-}
-
-function warnOfOpenEdge(production: Readonly<Record<string, unknown>>, command: string): void {
-  if (closingSetting(production) !== undefined) {
-    return
-  }
-
-  say(
-    '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
-      `store mail and documents on it, and use up its daily budgets. To close it: ${command}\n` +
-      'Then deploy again, which disconnects everyone who is still inside.',
+  warnOfLocalSecrets(
+    project,
+    [...existingSecrets, ...Object.keys(turn?.secrets ?? {})],
+    commandToSet('NAME'),
   )
-
-  if (production.TURN_KEY_ID) {
-    say(`While it is open, ${OPEN_TURN_RISK}.`)
-  }
+  warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
 }
 
 /** Builds the site, unless it is already in `folder`. An own Worker gets its dashboard here. */
@@ -225,43 +204,6 @@ async function siteToDeploy(
   }
 
   return site
-}
-
-function warnOfInvocationLogs({ observability }: WranglerConfig): void {
-  const { enabled, logs } = observability ?? {}
-  const hasLogs = logs?.enabled ?? enabled
-  if (hasLogs && logs?.invocation_logs !== false) {
-    say(
-      "Warning: Cloudflare's invocation logs are on, and will record your users' access tokens and passes.\n" +
-        'Set observability.logs.invocation_logs to false in your wrangler configuration.\n',
-    )
-  }
-}
-
-/**
- * An application that works locally would otherwise lose its secrets without notice. `known` are
- * those that the Worker already has.
- */
-function warnOfLocalSecrets(project: Project, known: readonly string[], command: string): void {
-  const names = ownDevVars(project.folder).filter((name) => !known.includes(name))
-  if (names.length > 0) {
-    say(
-      `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
-        `If the deployed Worker needs one of these, run: ${command}`,
-    )
-  }
-}
-
-/** A dry run does not contact Cloudflare, so it can only warn of what a deploy would refuse. */
-function warnOfPossibleOpening(project: Project, vars: Readonly<Record<string, unknown>>): void {
-  const name = closingDevVar(project.folder)
-  if (name !== undefined && closingSetting(vars) === undefined) {
-    say(
-      `\nWarning: ${name} in ${DEV_VARS} closes this edge only in development.\n` +
-        "A dry run cannot see the Worker's secrets. Without TOKEN_SECRET or TOKEN_JWKS_URL\n" +
-        'among them, the edge would be open to everyone, so a real deploy will stop.',
-    )
-  }
 }
 
 /** Returns the accounts that the user can deploy to. */
@@ -287,6 +229,7 @@ function listSecrets(project: Project, config: readonly string[]): readonly stri
     return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
   }
 
+  // This is the first deploy.
   if (/Worker .* not found/.test(stderr)) {
     return []
   }
@@ -329,7 +272,8 @@ function upload(
   options: readonly string[],
   secrets: Record<string, string | undefined>,
 ): void {
-  if (!Object.values(secrets).some(Boolean)) {
+  const hasNewSecrets = Object.values(secrets).some(Boolean)
+  if (!hasNewSecrets) {
     return runDeploy(project, options)
   }
 

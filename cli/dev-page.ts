@@ -34,9 +34,10 @@ export async function servePage(
   const { root, server: defaults } = await vite.resolveConfig({ root: project.folder }, 'serve')
 
   // An application's own Worker does its own routing.
+  const functionsUrl = project.functions === undefined ? undefined : edge
   const routing = project.hasWorker
     ? {}
-    : { appType: 'mpa', plugins: [devRoutes(root, project.functions && edge)] }
+    : { appType: 'mpa', plugins: [devRoutes(root, functionsUrl)] }
   const address = port === undefined ? {} : { port, strictPort: true }
 
   const server = await vite.createServer({
@@ -94,20 +95,22 @@ type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: ()
  * functions, if it has any.
  */
 function devRoutes(folder: string, worker: string | undefined) {
-  const has = (path: string) => existsSync(join(folder, path))
+  const hasFile = (path: string) => existsSync(join(folder, path))
   const route: Middleware = (incoming, response, next) => {
     const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
 
     // Vite serves HTML pages after this middleware, and has already appended the extension.
-    if (pathname.endsWith('.html') && has(pathname)) {
+    if (pathname.endsWith('.html') && hasFile(pathname)) {
       return next()
     }
 
     const isPageLoad =
       incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
-    const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
+    const isApiPath = /^\/(api|auth)(\/|$)/.test(pathname)
+    const wantsPage = isPageLoad && !isApiPath
+
     const serveFallback = () => {
-      const page = ['/404.html', '/index.html'].find(has)
+      const page = ['/404.html', '/index.html'].find(hasFile)
       if (wantsPage && page !== undefined) {
         incoming.url = page + search
       }
@@ -121,6 +124,7 @@ function devRoutes(folder: string, worker: string | undefined) {
 
     const { url: path, method, headers } = incoming
     const forwarded = request(worker, { path, method, headers }, (answer) => {
+      // The functions have no such route and no error page of their own, so the site answers.
       const isHtml = answer.headers['content-type']?.startsWith('text/html')
       if (answer.statusCode === 404 && wantsPage && !isHtml) {
         answer.resume().on('end', serveFallback)

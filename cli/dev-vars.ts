@@ -1,5 +1,7 @@
 // Manages .dev.vars, which holds the settings and secrets of the local edge. wrangler reads the
 // file too, and git ignores it. The secrets are generated once, so that passes survive a restart.
+//
+// An edge is "closed" if it requires an access token, and "open" if everyone may use it.
 
 import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
@@ -42,7 +44,7 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
     lines.unshift('# Settings of the local edge. Delete this file for new secrets.')
   }
 
-  appendFileSync(path, asAppendix(text, lines), { mode: 0o600 })
+  appendFileSync(path, textToAppend(text, lines), { mode: 0o600 })
   chmodSync(path, 0o600) // An existing file keeps its mode when it is appended to.
   ignoreInGit(folder, [DEV_VARS])
 
@@ -58,7 +60,7 @@ export function ignoreInGit(folder: string, names: readonly string[]): void {
   const ignored = text.split(/\r?\n/).map((line) => line.replace(/^\/|[/*]$/g, ''))
   const missing = names.filter((name) => !ignored.includes(name))
   if (missing.length > 0) {
-    appendFileSync(path, asAppendix(text, missing))
+    appendFileSync(path, textToAppend(text, missing))
   }
 }
 
@@ -67,7 +69,7 @@ function readIfExists(path: string): string {
 }
 
 /** Returns what to append to `text` to add these lines. Its own last line may be unfinished. */
-function asAppendix(text: string, lines: readonly string[]): string {
+function textToAppend(text: string, lines: readonly string[]): string {
   const lineBreak = text === '' || text.endsWith('\n') ? '' : '\n'
   return `${lineBreak}${lines.join('\n')}\n`
 }

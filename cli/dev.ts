@@ -1,4 +1,14 @@
 // `npx waypost dev` runs the edge, its dashboard and the application on this machine.
+//
+// The project decides what runs the edge:
+//
+// - With `--cloud`, Miniflare runs it inside a simulation of Cloudflare.
+// - An application's own Worker is left to one tool if that tool can run all of it: Vite with
+//   Cloudflare's plugin, or wrangler if there is no page. We then start nothing else.
+// - Without a built site, functions or a wrangler configuration, it runs in bare workerd.
+// - Otherwise, wrangler runs it.
+//
+// If the application has a page and no built site is given, Vite serves it in front of the edge.
 
 import { spawn } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
@@ -28,6 +38,7 @@ export interface DevOptions {
   readonly port: number | undefined
   /** The edge has a port of its own while Vite serves the application. */
   readonly edgePort: number | undefined
+  /** Lets other devices on the network open the application. */
   readonly isShared: boolean
   /** Runs the edge in the production-like mode. */
   readonly isCloud: boolean
@@ -54,8 +65,8 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
   }
 
   const stopped = stopSignal()
-  const needsOneTool = project.hasWorkerPlugin || !project.hasPage
-  if (project.hasWorker && site === undefined && needsOneTool) {
+  const canOneToolRunAll = project.hasWorkerPlugin || !project.hasPage
+  if (project.hasWorker && site === undefined && canOneToolRunAll) {
     const tool = startOwnWorker(project, options)
     await Promise.race([stopped, tool.ended])
     return tool.stop()
@@ -67,16 +78,16 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
   const starting = startEdge(project, edgePort, site, { isCloud, isShared: isShared && !usesVite })
   const edge = await Promise.race([stopped, starting])
   if (!edge) {
-    return
+    return // We were told to stop while the edge was starting.
   }
 
   const origin = `http://localhost:${edge.port}`
   const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
-  const hasApp = project.hasWorker || (site ?? project.functions) !== undefined
+  const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
   const appAtEdge = hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined
   printAddresses(`${origin}/edge`, page ?? appAtEdge)
 
-  await Promise.race([stopped, edge.ended.then(crashed)])
+  await Promise.race([stopped, edge.ended.then(reportCrash)])
   await Promise.all([page?.close(), edge.stop()])
 }
 
@@ -111,7 +122,7 @@ async function startEdge(
   }
 
   // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
-  const isEdgeAlone = (site ?? project.functions ?? project.wranglerConfig) === undefined
+  const isEdgeAlone = !project.hasSiteOrFunctions(site) && project.wranglerConfig === undefined
   if (isEdgeAlone) {
     return startBuiltEdge(project, port)
   }
@@ -119,7 +130,7 @@ async function startEdge(
   return startWrangler(project, port, await wranglerOptions(project, site, isShared))
 }
 
-function crashed(): never {
+function reportCrash(): never {
   throw new CommandError(
     'The local edge has stopped.',
     'See its output above for the cause. Start it again with `npx waypost dev`.',
@@ -160,24 +171,23 @@ async function startCloudEdge(project: Project, port: number, site?: string): Pr
   // what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
   const { vars = {} } = await readSettings(project)
-  const hasApp = (site ?? project.functions) !== undefined
   const { controls, close } = await startMiniflareEdge({
-    ...(hasApp && { build: await buildForCloud(project, site) }),
+    ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
     port,
     stateFolder: project.workFolder('state'),
     vars: { ...(vars as Record<string, string>), ...local },
     cloud: { evictionsPerSecond: 0.3 },
   })
 
-  let printed = ''
+  let lastPrinted = ''
   const timer = setInterval(async () => {
     const { workerRequests, objectRequests, rowsWritten } = await controls.meters()
     const line = `Billed so far: ${workerRequests} Worker requests, ${Math.ceil(objectRequests)} object requests, ${rowsWritten} rows written\n`
-    if (line !== printed) {
+    if (line !== lastPrinted) {
       process.stdout.write(line)
     }
 
-    printed = line
+    lastPrinted = line
   }, METERS_EVERY_MS)
 
   const stop = () => {
@@ -219,7 +229,7 @@ async function startWrangler(
 ): Promise<LocalEdge> {
   const args = [...options, '--port', `${port}`, '--show-interactive-dev-session=false']
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
-  const failed = tool.ended.then(crashed)
+  const failed = tool.ended.then(reportCrash)
 
   for (;;) {
     const request = fetch(`http://localhost:${port}/edge/`).catch(() => undefined)
@@ -262,7 +272,7 @@ function startTool(
   if (child.stdout !== null) {
     createInterface(child.stdout).on('line', (line) => {
       if (!hidden?.test(stripVTControlCharacters(line))) {
-        say(`${line}`)
+        say(line)
       }
     })
   }

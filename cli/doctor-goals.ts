@@ -26,13 +26,13 @@ interface Measurement {
   /** What to do if the goal is missed. */
   readonly advice: string
   /** Why the goal cannot be judged, if it cannot. */
-  readonly obstacle?: string | undefined
+  readonly skipReason?: string | undefined
 }
 
-function judge({ title, goal, measured, isMet, advice, obstacle }: Measurement): Finding {
+function judge({ title, goal, measured, isMet, advice, skipReason }: Measurement): Finding {
   const { ok, bad, skipped } = outcomes(title, title, goal)
-  if (obstacle !== undefined) {
-    return skipped(obstacle)
+  if (skipReason !== undefined) {
+    return skipped(skipReason)
   }
 
   return isMet ? ok(measured) : bad(measured, advice)
@@ -100,10 +100,12 @@ function checkLatency(timings: readonly Timing[], isAtCloudflare: boolean): Find
   const percentile = (share: number) => sorted[Math.ceil(sorted.length * share) - 1] ?? 0
   const medianMs = percentile(0.5)
   const p95Ms = percentile(0.95)
+
+  // We assume that the slowest connection started a new isolate, and the median one did not.
   const coldStartMs = percentile(1) - medianMs
 
   const isComplete = timings.length === CONNECTIONS
-  const obstacle = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
+  const skipReason = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
 
   return [
     judge({
@@ -113,7 +115,7 @@ function checkLatency(timings: readonly Timing[], isAtCloudflare: boolean): Find
       isMet: isComplete && coldStartMs < COLD_START_GOAL_MS,
       advice:
         'Run this right after a deploy, when isolates are cold. `npx wrangler check startup` shows where the time goes.',
-      obstacle,
+      skipReason,
     }),
     judge({
       title: 'Latency from here',
@@ -121,7 +123,7 @@ function checkLatency(timings: readonly Timing[], isAtCloudflare: boolean): Find
       measured: `p95 is ${p95Ms} ms, and the median ${medianMs} ms.`,
       isMet: isComplete && p95Ms < LATENCY_GOAL_MS,
       advice: 'Compare with another network. A VPN or a mobile network adds its own delay.',
-      obstacle,
+      skipReason,
     }),
   ]
 }
@@ -140,6 +142,7 @@ function checkOtherEdges({ platform, bootstrap }: Examination): Promise<Findings
 
 // ---- the application's site
 
+/** Checks that Cloudflare caches, compresses and announces the files of the start page. */
 async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findings> {
   const page = await download(startPage)
   const responses = await requestFiles(startPage, page.text)
@@ -150,6 +153,7 @@ async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findi
   const mayHaveHints = page.headers.has('Link') && !startPage.hostname.endsWith('.workers.dev')
   const hasHints = isAtCloudflare && mayHaveHints && (await hasEarlyHints(startPage))
 
+  // Each of these is a reason to skip a check, or undefined if it does not apply.
   const noCloudflare = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
   const noFiles =
     responses.length > 0 ? undefined : 'The start page has no script or style of its own.'
@@ -162,7 +166,7 @@ async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findi
       measured: `${hits} of ${responses.length} requests.`,
       isMet: hits > CACHE_HITS_GOAL * FILE_REQUESTS,
       advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
-      obstacle: noCloudflare ?? noFiles,
+      skipReason: noCloudflare ?? noFiles,
     }),
     judge({
       title: 'Compression',
@@ -170,7 +174,7 @@ async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findi
       measured: encoding ? `Uses ${encoding}.` : 'None.',
       isMet: Boolean(encoding),
       advice: 'Check the compression rules of your domain at Cloudflare.',
-      obstacle: noCloudflare ?? noFiles,
+      skipReason: noCloudflare ?? noFiles,
     }),
     judge({
       title: 'HTTP/3',
@@ -178,7 +182,7 @@ async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findi
       measured: hasHttp3 ? 'Offered.' : 'Not offered.',
       isMet: hasHttp3,
       advice: 'Switch it on in the speed settings of your domain at Cloudflare.',
-      obstacle: noCloudflare,
+      skipReason: noCloudflare,
     }),
     judge({
       title: 'Early hints',
@@ -186,7 +190,7 @@ async function checkSite(startPage: URL, isAtCloudflare: boolean): Promise<Findi
       measured: hasHints ? 'Received.' : 'Not received.',
       isMet: hasHints,
       advice: 'Switch them on in the speed settings of your domain at Cloudflare.',
-      obstacle: noCloudflare ?? noFiles ?? noHints,
+      skipReason: noCloudflare ?? noFiles ?? noHints,
     }),
   ]
 }
@@ -292,6 +296,6 @@ function judgeMetric(metric: MetricGoal, isAtCloudflare: boolean): Finding {
     measured: `${value}.`,
     isMet: state === 'met',
     advice,
-    obstacle: state === 'unknown' ? whyNoData : undefined,
+    skipReason: state === 'unknown' ? whyNoData : undefined,
   })
 }

@@ -108,6 +108,7 @@ async function hasHealthRoute(url: URL): Promise<boolean> {
   }
 }
 
+/** Returns what the shared checks need from Node: UDP, a token, and this command's own checks. */
 async function nodePlatform(
   url: URL,
   options: DoctorOptions,
@@ -133,6 +134,7 @@ async function nodePlatform(
   }
 }
 
+/** Explains why a request to the edge got no response. */
 function explainSilence(url: URL, error: Error) {
   const { code } = (error.cause ?? {}) as { readonly code?: string }
   if (code === 'ENOTFOUND') {
@@ -150,6 +152,7 @@ function explainSilence(url: URL, error: Error) {
   }
 }
 
+/** Warns if an edge that needs no token hands out credentials for Cloudflare's billed TURN. */
 function checkTurnCost({ bootstrap, turnServers = [] }: Examination): Findings {
   const urls = turnServers.flatMap((server) => server.urls)
   const usesCloudflare = urls.some((url) => /^turns?:turn\.cloudflare\.com\b/.test(url))
@@ -208,7 +211,8 @@ function explainLostMessage({ code, message, hint }: WaypostError, { token }: Pl
     return outOfQuota(message)
   }
 
-  if (code === 'not-allowed' && token !== '') {
+  const hasToken = token !== ''
+  if (code === 'not-allowed' && hasToken) {
     return {
       what: `The edge refuses the token: ${message}.`,
       advice: 'If the token allows only some networks or rooms, pass --network and --room.',

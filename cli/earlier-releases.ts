@@ -12,12 +12,13 @@ export const RELEASE_KEPT_MS = 14 * DAY_MS
 export const RELEASES_MAX = 20
 
 /**
- * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for time
+ * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
  * release, named after its time. Call `record` once the site has been published.
  */
 export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
   const ownFiles = hashedFiles(listFiles(site))
 
+  // A release's age counts from when the next one replaced it. The newest is being replaced now.
   const times = releaseTimes(archive)
   const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
   const retained = times
@@ -37,7 +38,8 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
 
       // Publishing the same files again must not push older releases out.
       const last = retained.at(-1)
-      if (last !== undefined && listFiles(join(archive, String(last))).join() === ownFiles.join()) {
+      const lastFiles = last === undefined ? undefined : listFiles(join(archive, String(last)))
+      if (lastFiles?.join() === ownFiles.join()) {
         return
       }
 

@@ -29,6 +29,7 @@ const isEmpty = (path: string) =>
  * only on Linux.
  */
 export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
+  // Each database is named after its object's id, which has 64 hexadecimal digits.
   const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
   let empty = names.map((name) => join(state, name)).filter(isEmpty)
 
@@ -86,6 +87,7 @@ function removeDatabase(path: string): void {
 const listProcFolder = ({ pid }: ChildProcess, folder: string) =>
   readdirSync(`/proc/${pid}/${folder}`).map((name) => `/proc/${pid}/${folder}/${name}`)
 
+/** In a thread's `stat` file, the state T (stopped) follows its name in parentheses. */
 const isPaused = (child: ChildProcess) =>
   listProcFolder(child, 'task').every((thread) =>
     readFileSync(`${thread}/stat`, 'utf8').includes(') T '),

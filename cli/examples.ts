@@ -29,6 +29,7 @@ export function exampleFiles(example: string): ReadonlyMap<string, string> {
 
   const hasServerConfig = own.has('tsconfig.worker.json')
   const toStandalone = (text: string) => {
+    // The shared files end up beside the others, and the app does not use our linter.
     const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
 
     // Unless the server has a tsconfig of its own, the main one must check any functions that the

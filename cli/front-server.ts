@@ -96,7 +96,7 @@ export class FrontServer {
     this.#server.on('request', (incoming, response) => this.#enqueue(incoming, response))
     this.#server.on('checkExpectation', (incoming, response) => this.#enqueue(incoming, response))
     this.#server.on('upgrade', (incoming, client, head) =>
-      this.#guard(client, () => this.#upgrade(incoming, client, head)),
+      this.#dropOnThrow(client, () => this.#upgrade(incoming, client, head)),
     )
   }
 
@@ -127,6 +127,8 @@ export class FrontServer {
     }
   }
 
+  // ---- connections
+
   #accept(client: Socket): void {
     // A connection that has been reset has no address, but its request can still be read, and would
     // escape the limits for each address. Node remembers an address that has been read once.
@@ -135,7 +137,7 @@ export class FrontServer {
       return
     }
 
-    client.on('error', (error) => this.#report("a client's connection failed", error))
+    client.on('error', (error) => this.#logUnlessDeparture("a client's connection failed", error))
     client.on('close', () => {
       this.#connections.delete(client)
       this.#httpConnections.delete(client)
@@ -156,20 +158,22 @@ export class FrontServer {
     client.destroy()
   }
 
-  #report(message: string, error: NodeJS.ErrnoException | null | undefined): void {
+  #logUnlessDeparture(message: string, error: NodeJS.ErrnoException | null | undefined): void {
     if (error && !DEPARTURES.includes(error.code ?? '')) {
       this.#log.warn(message, error)
     }
   }
 
   /** Node refuses to write some of what it has agreed to read, and throws when it is asked to. */
-  #guard(client: Duplex, forward: () => void): void {
+  #dropOnThrow(client: Duplex, forward: () => void): void {
     try {
       forward()
     } catch (error) {
       this.#drop(client, 'could not pass on a request or its answer', error)
     }
   }
+
+  // ---- HTTP requests
 
   /** Node emits pipelined requests all at once, but gives their responses the socket in turn. */
   #enqueue(incoming: IncomingMessage, response: ServerResponse): void {
@@ -185,9 +189,9 @@ export class FrontServer {
     }
 
     this.#httpConnections.beginRequest(incoming)
-    response.on('finish', () => this.#finish(incoming, client))
+    response.on('finish', () => this.#onAnswered(incoming, client))
 
-    const forward = () => this.#guard(client, () => this.#forward(incoming, response))
+    const forward = () => this.#dropOnThrow(client, () => this.#forward(incoming, response))
     if (response.socket === null) {
       response.once('socket', forward)
     } else {
@@ -195,7 +199,8 @@ export class FrontServer {
     }
   }
 
-  #finish(incoming: IncomingMessage, client: Duplex): void {
+  /** Runs once a request has been answered, which can happen before its whole body has arrived. */
+  #onAnswered(incoming: IncomingMessage, client: Duplex): void {
     this.#httpConnections.endRequest(client)
 
     const dropIfUnfinished = () => {
@@ -210,7 +215,7 @@ export class FrontServer {
   }
 
   /** `hopHeaders` are the headers that describe our own connection to workerd. */
-  #requestFor(incoming: IncomingMessage, hopHeaders: OutgoingHttpHeaders): ClientRequest {
+  #createWorkerdRequest(incoming: IncomingMessage, hopHeaders: OutgoingHttpHeaders): ClientRequest {
     // Some versions of Node silently omit further headers, such as a proxy's X-Forwarded-For.
     // Without a limit, tiny headers would take many times their size in memory.
     if (incoming.rawHeaders.length / 2 >= this.#limits.headersTooMany) {
@@ -237,16 +242,17 @@ export class FrontServer {
     return forwarded
   }
 
+  /** Passes one HTTP request to workerd, and streams its answer back. */
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
     const client = incoming.socket
     const isChunked = 'transfer-encoding' in incoming.headers
-    const forwarded = this.#requestFor(incoming, {
+    const forwarded = this.#createWorkerdRequest(incoming, {
       connection: 'keep-alive',
       ...(isChunked && { 'transfer-encoding': 'chunked' }),
     })
 
     forwarded.on('response', (answer) =>
-      this.#guard(client, () => {
+      this.#dropOnThrow(client, () => {
         response.writeHead(answer.statusCode ?? 502, endToEndHeaders(answer)).flushHeaders()
         this.#sendBody(answer, response, () => forwarded.destroy())
       }),
@@ -277,6 +283,7 @@ export class FrontServer {
     }
   }
 
+  /** Streams an answer's body, and drops a client that stops reading it for too long. */
   #sendBody(answer: IncomingMessage, destination: Writable, onEnd: () => void): void {
     const dropUnread = () => {
       this.#log.warn('dropped a client that did not read its answer')
@@ -294,20 +301,24 @@ export class FrontServer {
 
     pipeline(answer, destination, (error) => {
       clearTimeout(unreadTimer)
-      this.#report('an answer was cut short', error)
+      this.#logUnlessDeparture('an answer was cut short', error)
       onEnd()
     })
   }
 
+  // ---- WebSockets
+
+  /** Passes a WebSocket upgrade to workerd, which either accepts it or answers with a refusal. */
   #upgrade(incoming: IncomingMessage, client: Duplex, head: Buffer): void {
     // With a body, workerd and we would disagree about where the first frame begins.
-    if (hasBody(incoming) || this.#httpConnections.unanswered(client) !== 0) {
+    const isIdle = this.#httpConnections.unanswered(client) === 0
+    if (hasBody(incoming) || !isIdle) {
       this.#drop(client, 'dropped a WebSocket upgrade that was pipelined or had a body')
       return
     }
 
     this.#httpConnections.beginRequest(incoming)
-    const forwarded = this.#requestFor(incoming, { connection: 'Upgrade' })
+    const forwarded = this.#createWorkerdRequest(incoming, { connection: 'Upgrade' })
     const abandon = () => forwarded.destroy()
     client.on('close', abandon)
     client.on('end', () => client.end(() => client.destroy()))
@@ -319,25 +330,26 @@ export class FrontServer {
 
     // Nothing more is read from a refused client, which could otherwise forge a second request.
     forwarded.on('response', (answer) =>
-      this.#guard(client, () => {
+      this.#dropOnThrow(client, () => {
         client.write(responseHead(answer, [...endToEndHeaders(answer), 'Connection', 'close']))
         this.#sendBody(answer, client, () => client.destroy())
       }),
     )
 
     forwarded.on('upgrade', (answer, server, serverHead) =>
-      this.#guard(client, () => {
+      this.#dropOnThrow(client, () => {
         client.off('close', abandon)
         client.write(Buffer.concat([responseHead(answer, answer.rawHeaders), serverHead]))
         client.unshift(head)
-        this.#connect(client, server)
+        this.#bridgeWebSocket(client, server)
       }),
     )
 
     forwarded.end()
   }
 
-  #connect(client: Duplex, server: Duplex): void {
+  /** Joins the two sides of an open WebSocket. Only whole messages reach workerd. */
+  #bridgeWebSocket(client: Duplex, server: Duplex): void {
     this.#httpConnections.delete(client)
     this.#pool.forward(client, server)
 
@@ -346,7 +358,7 @@ export class FrontServer {
 
     server.pipe(client)
     server.on('error', (error) => {
-      this.#report("a WebSocket's connection to workerd failed", error)
+      this.#logUnlessDeparture("a WebSocket's connection to workerd failed", error)
       client.destroy()
     })
     server.on('close', () => setTimeout(() => client.destroy(), this.#limits.lingerMs).unref())

@@ -1,6 +1,7 @@
 // A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each
 // client has its own URL, in which the path starts with the client's number. That lets the gateway
 // assign the client an IP address and a location, disconnect it, and count its pings.
+// Cloudflare answers pings without waking the edge, so only we can see them.
 
 import { once } from 'node:events'
 import {
@@ -29,6 +30,7 @@ const PING_BYTES_MAX = 32
 const FINAL_TEXT_FRAME = 0x81
 
 interface Client {
+  /** Added to each request. They tell Miniflare the client's IP address and location. */
   readonly headers: Readonly<Record<string, string>>
   readonly sockets: Set<Socket>
   isOnline: boolean
@@ -63,6 +65,7 @@ export class Gateway {
     await once(this.#server.listen(port, '127.0.0.1'), 'listening')
   }
 
+  /** Adds a client, and returns its URL. */
   newUrl(address?: string, cf?: object): string {
     return `http://127.0.0.1:${this.port}/${this.#addClient(address, cf)}`
   }
@@ -89,12 +92,14 @@ export class Gateway {
     }
   }
 
-  #addClient(chosen?: string, cf?: object): number {
+  /** Returns the new client's number. `cf` replaces fields of its `request.cf`. */
+  #addClient(chosenAddress?: string, cf?: object): number {
     const number = this.#clients.length
 
     // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
-    const own = `198.${18 + ((number >> 8) & 1)}.${number & 255}.${1 + (number >> 9)}`
-    const address = chosen ?? (this.#hasPublicAddresses ? own : undefined)
+    const subnet = `198.${18 + ((number >> 8) & 1)}.${number & 255}`
+    const generatedAddress = `${subnet}.${1 + (number >> 9)}`
+    const address = chosenAddress ?? (this.#hasPublicAddresses ? generatedAddress : undefined)
 
     const headers: Record<string, string> = {}
     if (address) {
@@ -106,6 +111,7 @@ export class Gateway {
     return number
   }
 
+  /** Splits a path such as `/3/v1/bootstrap` into the client and the path that the edge sees. */
   #route(url: string): { readonly client: Client; readonly path: string } {
     const [prefix = '', number = 0] = /^\/(\d+)\/?/.exec(url) ?? ['/']
     const client = this.#clients[Number(number)] ?? (this.#clients[0] as Client)
@@ -142,6 +148,7 @@ export class Gateway {
     incoming.pipe(forwarded)
   }
 
+  /** Repeats a WebSocket upgrade to the edge, and then copies the bytes in both directions. */
   #upgrade(incoming: IncomingMessage, clientSocket: Socket, head: Buffer): void {
     const { client, path } = this.#route(incoming.url ?? '/')
     if (!client.isOnline) {

@@ -15,6 +15,7 @@ import {
 /** One subscriber may have a whole /48 of IPv6 addresses. */
 const IPV6_SUBSCRIBER_BITS = 80n
 
+/** A bigint is the IPv4 address or IPv6 range of a busy connection. */
 type Group = bigint | 'idle' | 'unknown'
 
 export class HttpConnections {
@@ -25,6 +26,8 @@ export class HttpConnections {
   /** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
   constructor(proxies: string) {
     const parsed = parseAddressList(proxies)
+
+    // Without an explicit list, no address is trusted.
     this.#proxies = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
   }
 
@@ -32,7 +35,7 @@ export class HttpConnections {
     return this.#states.size
   }
 
-  /** Returns undefined if the connection has been deleted. */
+  /** Returns how many requests await their answer, or undefined for a deleted connection. */
   unanswered(client: Duplex): number | undefined {
     return this.#states.get(client)?.unanswered
   }
@@ -95,12 +98,12 @@ export class HttpConnections {
   /** Reads X-Forwarded-For from the right, for the same reason as workers/self-hosted.ts. */
   #findGroup({ headers, socket }: IncomingMessage): Group {
     const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []
-    let text = socket.remoteAddress
-    while (forwarded.length > 0 && isAddressAllowed(this.#proxies, text)) {
-      text = forwarded.pop()?.trim()
+    let addressText = socket.remoteAddress
+    while (forwarded.length > 0 && isAddressAllowed(this.#proxies, addressText)) {
+      addressText = forwarded.pop()?.trim()
     }
 
-    const address = parseAddress(text ?? '')
+    const address = parseAddress(addressText ?? '')
     if (address === undefined) {
       return 'unknown'
     }

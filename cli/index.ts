@@ -32,7 +32,9 @@ async function run(): Promise<void> {
     throw new CommandError(`There is no command "${name}".`, USAGE)
   }
 
-  const runsOnAnyNode = name === 'init' || (args.includes('--help') && name !== 'wrangler')
+  // `wrangler --help` is not one of our pages, and has to start wrangler.
+  const showsOwnHelp = args.includes('--help') && name !== 'wrangler'
+  const runsOnAnyNode = name === 'init' || showsOwnHelp
   if (runsOnAnyNode || isNodeRecent()) {
     await command.run(name, args)
   } else {

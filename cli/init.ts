@@ -51,10 +51,10 @@ export function init(project: Project, example: string): void {
   mkdirSync(folder, { recursive: true })
 
   const files = exampleFiles(example)
-  const taken = [...files.keys()].filter((name) => existsSync(join(folder, name)))
-  if (taken.length > 0) {
+  const existing = [...files.keys()].filter((name) => existsSync(join(folder, name)))
+  if (existing.length > 0) {
     throw new CommandError(
-      `${taken.join(', ')} would be replaced.`,
+      `${existing.join(', ')} would be replaced.`,
       'Choose a new folder: `npx waypost init my-app`.',
     )
   }
@@ -138,6 +138,7 @@ function packagesImportedBy(code: string): string[] {
   return [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
 }
 
+/** Creates package.json, or adds what is missing to the one that exists. */
 function writePackageJson(
   { folder, name }: Project,
   packages: readonly string[],
@@ -146,7 +147,8 @@ function writePackageJson(
   const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
 
   // Packages that the application already has keep their versions.
-  const isMissing = (name: string) => !(name in { ...own.dependencies, ...own.devDependencies })
+  const installed = { ...own.dependencies, ...own.devDependencies }
+  const isMissing = (name: string) => !(name in installed)
   const missingVersions = (names: readonly string[]) =>
     Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
   const merged = {

@@ -23,6 +23,7 @@ import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-e
 import { OWN_PACKAGE } from './tools.ts'
 import { withPrivateYjs } from './yjs-marker.ts'
 
+/** The defaults of the production-like mode, which the option `cloud` turns on. */
 const CLOUD: Required<CloudOptions> = {
   isolates: 3,
   requestsPerIsolate: 20,
@@ -31,6 +32,7 @@ const CLOUD: Required<CloudOptions> = {
   seed: 1,
   plan: 'free',
 }
+/** Without `cloud`, there is one long-lived isolate, and no latency or daily quota. */
 const PLAIN: CloudOptions = {
   isolates: 1,
   requestsPerIsolate: Number.MAX_SAFE_INTEGER,
@@ -154,6 +156,7 @@ class PlatformClient {
     void counting.then(() => this.#pendingPings.delete(counting))
   }
 
+  /** Lets the platform do its periodic work until the edge is closed. */
   async keepTicking(): Promise<void> {
     while (!this.isClosed) {
       await sleep(TICK_MS, undefined, { ref: false })
@@ -178,6 +181,7 @@ class PlatformClient {
   }
 }
 
+/** Calls one method of the simulated platform over HTTP, and resolves to its result. */
 export async function control(
   origin: URL,
   method: string,
@@ -238,6 +242,7 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   }
 }
 
+/** Translates the edge's wrangler configuration into Miniflare's format. */
 function edgeWorker(build: EdgeBuild, { cloud, vars, onTail }: EdgeOptions) {
   const { config, assetsFolder } = build
   const { bindings } = config.durable_objects
@@ -306,12 +311,14 @@ function workerManifest(build: EdgeBuild, mainSource: string) {
 export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
-  const overrides = cloud === true ? {} : cloud || PLAIN
-  const options: PlatformOptions = { ...CLOUD, ...overrides, classes }
+  const overrides = typeof cloud === 'object' ? cloud : {}
+  const mode = cloud ? overrides : PLAIN
+  const options: PlatformOptions = { ...CLOUD, ...mode, classes }
   const exports = bindings.map(
     ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
   )
 
+  // The edge's code is wrapped in `load()`, so that each simulated isolate gets its own copy.
   return `import * as workers from 'cloudflare:workers'
 import { Platform } from './platform.js'
 const require = (name) => (name.startsWith('node:') ? process.getBuiltinModule(name) : workers)

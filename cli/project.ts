@@ -9,7 +9,8 @@ import { toolFolder } from './tools.ts'
 
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
 const FUNCTIONS = ['functions.ts', 'functions.js']
-const PAGES = [
+/** Any of these files means that Vite can serve the application. */
+const VITE_FILES = [
   'index.html',
   'vite.config.ts',
   'vite.config.js',
@@ -105,7 +106,7 @@ export class Project {
 
   /** True if Vite can serve and build the application. */
   get hasPage(): boolean {
-    return this.#find(PAGES) !== undefined
+    return this.#find(VITE_FILES) !== undefined
   }
 
   /** True if Vite runs the application's Worker too. */
@@ -133,6 +134,11 @@ export class Project {
     )
   }
 
+  /** True if there is a built `site`, or functions. The edge then shares its Worker with them. */
+  hasSiteOrFunctions(site: string | undefined): boolean {
+    return site !== undefined || this.functions !== undefined
+  }
+
   async vite(): Promise<Vite> {
     // Up to version 6, `require` resolves to a CommonJS build, which lacks most of the API.
     const folder = dirname(this.resolve('vite/package.json'))
@@ -158,6 +164,7 @@ export class Project {
     return this.builtFolder('build')
   }
 
+  /** Returns the folder into which Vite builds the site. */
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
     const vite = await this.vite()
     const { build } = await vite.resolveConfig({ root: this.folder }, command)
@@ -183,7 +190,8 @@ export class Project {
     }
 
     // Publishing the project's root would expose its settings and the source of its functions.
-    if (join(this.folder, sep).startsWith(join(path, sep))) {
+    const containsProject = join(this.folder, sep).startsWith(join(path, sep))
+    if (containsProject) {
       throw new CommandError(
         `"${name}" holds the whole project.`,
         'Name the folder of the built site, such as dist.',

@@ -44,7 +44,7 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
   const { SETTINGS } = await builtSettings()
 
   // The rest of the environment is withheld from the Worker, because it includes the keys to the
-  // cluster and its bucket.
+  // cluster and its bucket. WAYPOST_VARS lists further names that the application needs.
   const names = [
     ...Object.keys(SETTINGS),
     'IDENTITY_SECRET',
@@ -73,6 +73,7 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
     )
   }
 
+  // On the first start, we generate the secrets into the file, and then read it again.
   const lines = missing.map((name) => `${name}=${newSecret()}\n`)
   appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
   say(`Created ${missing.join(' and ')} in ${file}.`)
@@ -95,6 +96,7 @@ export async function workerdConfig(
     ? await prepareOwnWorker(project, work, site)
     : await generateWorker(project, work, site, overrides)
 
+  // The entry point wraps the Worker, so that it sees the real address of each client.
   const main = importFrom(work, entryPoint)
   writeFileSync(
     join(work, 'main.js'),

@@ -16,7 +16,9 @@ import { CommandError } from './command-error.ts'
 
 export interface DataFolder {
   readonly settingsFile: string
+  /** The folder `state/`. */
   readonly state: string
+  /** The folder `worker/`. */
   readonly work: string
   /** Closing it releases the folder. */
   readonly lock: DatabaseSync
@@ -51,14 +53,17 @@ function lockFolder(folder: string) {
     return { path: realpathSync(folder), lock }
   } catch (error) {
     const { message } = error as Error
-    const [problem, remedy] = /is locked/.test(message)
-      ? [`Another server is using ${folder}.`, 'Stop it']
-      : [
-          `The data folder ${folder} cannot be written: ${message}.`,
-          'Check its free space and permissions',
-        ]
+    if (/is locked/.test(message)) {
+      throw new CommandError(
+        `Another server is using ${folder}.`,
+        'Stop it, or choose another folder with --data.',
+      )
+    }
 
-    throw new CommandError(problem, `${remedy}, or choose another folder with --data.`)
+    throw new CommandError(
+      `The data folder ${folder} cannot be written: ${message}.`,
+      'Check its free space and permissions, or choose another folder with --data.',
+    )
   }
 }
 

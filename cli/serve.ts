@@ -28,6 +28,7 @@ import { OPEN_TURN_RISK } from './turn-risk.ts'
 import { builtSettings } from './worker-config.ts'
 import { spawnWorkerd } from './workerd.ts'
 
+/** The options of the command, which commands.ts describes. */
 export interface ServeOptions {
   readonly listen?: string
   readonly data?: string
@@ -47,12 +48,15 @@ const DRAIN_MS = 2_000
  */
 const HANDOVER_MS = 9_000
 
+/** How often we remove the database files of objects that have stored nothing. */
 const SWEEP_MS = 30_000
 
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster, node } = options
-  if ((cluster === undefined) !== (node === undefined)) {
+  const isCluster = cluster !== undefined
+  const hasNodeAddress = node !== undefined
+  if (isCluster !== hasNodeAddress) {
     throw new CommandError(
       '--cluster and --node must be used together.',
       'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
@@ -62,7 +66,6 @@ export async function serve(project: Project, folder: string | undefined, option
   await checkAddresses(listen, proxy)
   const data = openDataFolder(options.data ?? project.workFolder('serve'))
 
-  const isCluster = cluster !== undefined
   if (!isCluster) {
     rmSync(join(data.state, 'cache'), { recursive: true, force: true })
   }
@@ -86,7 +89,7 @@ export async function serve(project: Project, folder: string | undefined, option
   })
 
   const host = listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')
-  const hasApp = project.hasWorker || (site ?? project.functions) !== undefined
+  const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
   const lines = [
     ...(hasApp ? [`your app  http://${host}:${port}/`] : []),
     `edge      http://${host}:${port}/edge/`,
@@ -97,7 +100,7 @@ export async function serve(project: Project, folder: string | undefined, option
   printWarnings(config)
 
   if (!isCluster && process.platform === 'linux') {
-    void sweep(data.state, workerd.child)
+    void sweepEmptyDatabases(data.state, workerd.child)
   }
 
   const hasCrashed = await Promise.race([stopped.then(() => false), workerd.ended.then(() => true)])
@@ -199,7 +202,7 @@ async function siteToServe(
 }
 
 /** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
-async function sweep(state: string, child: ChildProcess): Promise<void> {
+async function sweepEmptyDatabases(state: string, child: ChildProcess): Promise<void> {
   while (child.exitCode === null) {
     await removeEmptyDatabases(state, child).catch((error) =>
       say(`Could not remove empty databases: ${error}`),

@@ -79,7 +79,7 @@ const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
  * Matches text that only looks like a hash, such as facebook, SemiBold, 20260101, 1200x630 and
  * dark-2x.
  */
-const WORDS = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
+const NOT_RANDOM = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
 /** Files and folders with these names are never published. */
 const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
@@ -104,6 +104,7 @@ function readIfExists(site: string, file: string): string {
   return existsSync(path) ? readFileSync(path, 'utf8') : ''
 }
 
+/** Writes Cloudflare's `_headers` file: a year of caching for hashed files, and preload links. */
 function writeHeaders(site: string, files: readonly string[]): void {
   // Not every page can have a rule, so those with the shortest paths come first.
   const pages = files
@@ -120,6 +121,7 @@ function writeHeaders(site: string, files: readonly string[]): void {
   writeFileSync(join(site, '_headers'), headersFile(own, hashedFolders(files), preloads))
 }
 
+/** Writes sw.js with a version that changes whenever one of its cached files does. */
 function writeServiceWorker(site: string, files: readonly string[]): void {
   const hashed = hashedFiles(files)
   const others = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
@@ -173,10 +175,11 @@ export function listFiles(source: string, folder = '/'): string[] {
 export function hashedFolders(files: readonly string[], folder = '/'): string[] {
   const inside = files.filter((file) => file.startsWith(folder))
   const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
-  const random = hashes.filter((hash) => hash !== undefined && !WORDS.test(hash))
+  const random = hashes.filter((hash) => hash !== undefined && !NOT_RANDOM.test(hash))
 
-  const isHashed = !hashes.includes(undefined) && random.length * 2 >= hashes.length
-  if (isHashed && folder !== '/') {
+  const allHaveHashes = !hashes.includes(undefined)
+  const halfLookRandom = random.length * 2 >= hashes.length
+  if (allHaveHashes && halfLookRandom && folder !== '/') {
     return [folder]
   }
 
@@ -184,6 +187,7 @@ export function hashedFolders(files: readonly string[], folder = '/'): string[] 
   return [...new Set(subfolders)].flatMap((name) => hashedFolders(inside, folder + name))
 }
 
+/** Returns the path at which a page is served: `/a/index.html` is `/a/`, and `/b.html` is `/b`. */
 const pagePath = (file: string) => file.replace(/(?<=\/)index\.html$|\.html$/, '')
 
 interface Preload {
@@ -199,7 +203,8 @@ function findPreloads(html: string, page: string, files: readonly string[]): Pre
     const isStyle = /\brel=["']?stylesheet/i.test(tag)
     const isModule = /\b(?:type=["']?module|rel=["']?modulepreload)/i.test(tag)
     const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
-    if (address === undefined || !(isStyle || isModule || /^<script/i.test(tag))) {
+    const isScript = isModule || /^<script/i.test(tag)
+    if (address === undefined || !(isStyle || isScript)) {
       return []
     }
 

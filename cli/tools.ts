@@ -32,6 +32,7 @@ export const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 /** Returns the version of the given package that Waypost's own tests use. */
 export function testedVersion(name: string): string | undefined {
+  // Packages that only the examples use, such as React, are listed in their own manifest.
   const versionIn = (manifest: string) =>
     JSON.parse(readFileSync(join(OWN_PACKAGE, manifest), 'utf8')).devDependencies[name]
   return versionIn('package.json') ?? versionIn('examples/package.json')

@@ -58,16 +58,19 @@ interface TurnSetupResult {
 }
 
 /**
- * The key's id is stored as a secret too, so that later deploys keep it without a change to
- * wrangler.toml.
+ * Takes the key from the environment, or else keeps the Worker's, or else creates one. The key's id
+ * is stored as a secret too, so that later deploys keep it without a change to wrangler.toml.
  */
 export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   const { vars, secrets, env } = setup
+
+  // We cannot read the values of secrets, but it is enough to know which ones are set.
   const production = { ...vars, ...Object.fromEntries(secrets.map((name) => [name, true])) }
   refuseUnsuitableEdge(setup, production)
 
   const supplied = suppliedKey(env)
-  if (supplied === undefined && production.TURN_KEY_ID && production.TURN_KEY_API_TOKEN) {
+  const workerHasKey = Boolean(production.TURN_KEY_ID && production.TURN_KEY_API_TOKEN)
+  if (supplied === undefined && workerHasKey) {
     return { secrets: {}, report: 'The Worker keeps the TURN key that it already has.' }
   }
 
@@ -107,7 +110,8 @@ function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unkno
     )
   }
 
-  if (closingSetting(production) === undefined && !setup.allowsOpenEdge) {
+  const isOpen = closingSetting(production) === undefined
+  if (isOpen && !setup.allowsOpenEdge) {
     throw new CommandError(
       `Nothing was deployed. Without TOKEN_SECRET or TOKEN_JWKS_URL this edge is open, so\n${OPEN_TURN_RISK}.`,
       'Set one of them. If an `authorize` hook closes your edge, or if you accept the risk, add --allow-open-turn.',

@@ -45,7 +45,8 @@ export class MessageScanner {
     let end = 0
 
     for (let index = 0; index < chunk.length; ) {
-      if (this.#headerIndex === 0 && this.#payloadLeft > 0) {
+      const isInPayload = this.#headerIndex === 0 && this.#payloadLeft > 0
+      if (isInPayload) {
         const skipped = Math.min(this.#payloadLeft, chunk.length - index)
         this.#payloadLeft -= skipped
         index += skipped
@@ -79,6 +80,7 @@ export class MessageScanner {
       return
     }
 
+    // The second byte holds a short length, or announces a longer one, which follows big-endian.
     if (index === 1) {
       const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
       this.#payloadLeft = lengthBytes === 0 ? byte & LENGTH_BITS : 0
@@ -103,6 +105,7 @@ export function extraLengthBytes(shortLength: number): number {
   return shortLength === LENGTH_IN_2_BYTES ? 2 : 0
 }
 
+/** The memory that the unfinished messages of all WebSockets share. */
 export class MessagePool {
   /** What each client holds, and when the oldest of those bytes arrived. */
   readonly #holders = new Map<Duplex, { bytes: number; readonly sinceMs: number }>()
@@ -120,6 +123,8 @@ export class MessagePool {
 
     const holdBack = (bytes: Buffer) => {
       unfinished.push(bytes)
+
+      // A slice keeps its whole underlying buffer alive, so that is what it costs.
       this.#charge(client, bytes.buffer.byteLength + CHUNK_OVERHEAD_BYTES)
     }
 
@@ -131,7 +136,8 @@ export class MessagePool {
         return
       }
 
-      if (end === 0) {
+      const completesMessage = end > 0
+      if (!completesMessage) {
         holdBack(chunk)
         return
       }
@@ -170,6 +176,7 @@ export class MessagePool {
     })
   }
 
+  /** Counts bytes against the pool, and drops clients until they fit. */
   #charge(client: Duplex, bytes: number): void {
     if (client.destroyed) {
       return

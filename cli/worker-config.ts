@@ -39,6 +39,7 @@ export interface WranglerConfig extends ModuleSettings {
   }
 }
 
+/** Imports the edge's own functions for checking settings, from its built package. */
 export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 const EDGE_PATHS = ['/edge', '/edge/*']
@@ -63,10 +64,12 @@ export async function writeWorker(
   const { enabledFeatures } = await builtSettings()
   const features: readonly string[] = enabledFeatures(own.vars?.FEATURES)
 
-  const { optional, ...whole } = edgeConfig()
+  // The classes of disabled features lose their bindings. Unless the application has deleted them,
+  // they remain as dormant placeholders (see `dormantSource`).
+  const { optional, ...allFeatures } = edgeConfig()
   const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
   const disabledClasses = disabled.flatMap(([, classes]) => classes)
-  const edge = withoutClasses(whole, disabledClasses)
+  const edge = withoutClasses(allFeatures, disabledClasses)
   const dormantClasses = disabledClasses.filter((name) => own.exports?.[name]?.state !== 'deleted')
 
   const assetsFolder = join(folder, 'site')
@@ -95,7 +98,7 @@ export async function writeWorker(
     main: 'worker.js',
     compatibility_flags: mergeFlags(edge.compatibility_flags, own.compatibility_flags),
     vars: { ...edge.vars, ...own.vars },
-    exports: { ...whole.exports, ...own.exports },
+    exports: { ...allFeatures.exports, ...own.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
     // access tokens.
     observability: {
@@ -113,6 +116,7 @@ export async function writeWorker(
 
 /** Requests for the edge must reach the Worker, even if the site has a file at their path. */
 function siteAssets({ assets }: WranglerConfig) {
+  // `run_worker_first` is a list of paths, or true for all of them.
   const ownPaths = assets?.run_worker_first || []
   const workerFirst = ownPaths === true ? true : [...new Set([...EDGE_PATHS, ...ownPaths])]
 
@@ -252,17 +256,16 @@ export async function readConfig(
 
 /** Reads and checks the application's wrangler configuration, which has no `main`. */
 export async function readSettings(project: Project): Promise<WranglerConfig> {
-  const { wranglerConfig: config } = project
+  const config = project.wranglerConfig
   const settings = await readConfig(project, config)
 
   // To delete the data of a disabled feature, the application marks its class as deleted.
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
-  const key = addsClass
-    ? 'exports'
-    : ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
-  if (key !== undefined) {
+  const ownWorkerKey = ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
+  const unsupportedKey = addsClass ? 'exports' : ownWorkerKey
+  if (unsupportedKey !== undefined) {
     throw new CommandError(
-      `${config} has \`${key}\`, which needs a Worker of your own.`,
+      `${config} has \`${unsupportedKey}\`, which needs a Worker of your own.`,
       '`npx waypost init my-app --example own-worker` shows one.',
     )
   }

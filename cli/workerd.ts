@@ -64,6 +64,7 @@ export interface Workerd {
   stop(graceMs?: number): Promise<void>
 }
 
+/** A listening socket in workerd's configuration. `service` names the isolate that answers. */
 interface Socket {
   readonly name: string
   readonly address: string
@@ -191,7 +192,9 @@ function listSockets({ port, spareIsolates = 0 }: WorkerOptions): readonly Socke
 
   // Browsers resolve "localhost" to either loopback address.
   const addresses = Object.values(networkInterfaces()).flat()
-  if (port !== 0 && addresses.some((entry) => entry?.address === '::1')) {
+  const hasIpv6 = addresses.some((entry) => entry?.address === '::1')
+  const isPortFixed = port !== 0
+  if (isPortFixed && hasIpv6) {
     sockets.push({ name: 'ipv6', address: `[::1]:${port}`, service: 'edge' })
   }
 
@@ -209,9 +212,9 @@ function workerdConfig(options: WorkerOptions, sockets: readonly Socket[]): stri
   const { config, stateFolder, assetsFolder, cfHeader } = options
   const worker = workerFields(options)
 
-  const namespaces = config.durable_objects.bindings.map(({ class_name: name }) => {
-    const key = `${config.name}-${name}`
-    return `(className = ${quote(name)}, uniqueKey = ${quote(key)}, enableSql = true)`
+  const namespaces = config.durable_objects.bindings.map(({ class_name }) => {
+    const key = `${config.name}-${class_name}`
+    return `(className = ${quote(class_name)}, uniqueKey = ${quote(key)}, enableSql = true)`
   })
   const spares = sockets
     .filter(({ service }) => service !== 'edge')

@@ -88,6 +88,7 @@ async function toPeerOptions(flags: Flags): Promise<PeerOptions> {
     log,
   }
 
+  // An option that is present but undefined would override its default.
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
 
@@ -127,16 +128,16 @@ function logActivity(running: AlwaysOnPeer): () => void {
     log('nothing to do yet: add a --topic, --document, --content or --admin, or add --hop')
   }
 
-  const last = new Map<string, string>()
+  const lastTexts = new Map<string, string>()
   const logChange = (subject: string, text: string) => {
-    if (text !== last.get(subject)) {
+    if (text !== lastTexts.get(subject)) {
       log(`${subject}: ${text}`)
     }
 
-    last.set(subject, text)
+    lastTexts.set(subject, text)
   }
 
-  const watch = () => {
+  const logChanges = () => {
     const { edge, online } = waypost.status()
     logChange('edge', online ? `connected to ${edge}` : `waiting for ${edge}`)
 
@@ -156,7 +157,7 @@ function logActivity(running: AlwaysOnPeer): () => void {
     )
   }
 
-  const timers = [setInterval(watch, WATCH_MS), setInterval(summarize, SUMMARY_MS)]
+  const timers = [setInterval(logChanges, WATCH_MS), setInterval(summarize, SUMMARY_MS)]
   return () => timers.forEach(clearInterval)
 }
 

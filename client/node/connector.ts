@@ -1,5 +1,5 @@
 // Creates the direct paths of a Node client, and holds what they share: the TCP listener, our
-// addresses and the WebRTC library.
+// addresses and the WebRTC library. A direct path connects two peers without the edge's relay.
 
 import { type Address, addressText, parseAbilities } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
@@ -49,6 +49,7 @@ export class NodeConnector implements Connector {
     })
   }
 
+  /** Starts the transports that the options allow, and offers them to the client's links. */
   static async open(host: FeatureHost, options: NodeOptions): Promise<NodeConnector> {
     const { relayOnly, tcp = true, webrtc = true, port = 0, portMapping } = options
     const connector = new NodeConnector(host, options)
@@ -113,6 +114,7 @@ export class NodeConnector implements Connector {
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
       portStep: this.natProbe.portStep,
+      // A path has a transport only once it is open.
       connections: [...this.paths].flatMap(({ listener, transport }) =>
         transport ? [{ peer: listener.endpoint.id, transport }] : [],
       ),
@@ -124,7 +126,8 @@ export class NodeConnector implements Connector {
       return 'on'
     }
 
-    return this.options.relayOnly || this.options.webrtc === false ? 'off' : 'missing'
+    const isTurnedOff = this.options.relayOnly || this.options.webrtc === false
+    return isTurnedOff ? 'off' : 'missing'
   }
 
   /** Returns true if we have a direct transport in common with the offer's sender. */

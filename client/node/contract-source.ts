@@ -43,6 +43,7 @@ export function contractSource(rpcUrl: string, contract: string, selector: strin
         throw new Error(`the contract at ${contract} did not return a string`)
       }
 
+      // The length fits into the last four bytes of its word.
       const length = bytes.readUInt32BE(textStart - 4)
       const text = bytes.toString('utf8', textStart, textStart + length)
       return text.match(/\S+/g) ?? []

@@ -1,9 +1,13 @@
 // Implements `findPeers`. A finder polls its sources for addresses, dials them, and also joins a
 // room at the edge. Once a link works, both peers prove that they know the group's name, and only
 // then is the peer revealed to the application.
+//
+// An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
+// endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
+// The group's tag is derived from its name, and identifies the group without revealing that name.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import { addressText } from '../../protocol/node/addresses.ts'
 import {
   type DialAttempt,
   Dialler,
@@ -12,7 +16,6 @@ import {
 } from '../../protocol/node/dialler.ts'
 import { REDIAL_MS, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
 import {
-  checkOptions,
   type Endpoint,
   type FeatureHost,
   Listeners,
@@ -26,6 +29,7 @@ import {
 import { getLinks } from '../core/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
+import { checkFindPeers } from './finder-options.ts'
 import { GroupKey } from './group-key.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
@@ -44,13 +48,13 @@ const FOUND_PEERS_MAX = 256
 interface Candidate {
   readonly endpoint: Endpoint
   readonly source: string
-  /**
-   * When to give up on the candidate. Candidates found through the edge's room do not expire while
-   * they are in that room.
-   */
-  readonly untilMs: number
+  /** When to give up on the candidate. */
+  readonly expiresAtMs: number
   isProofSent: boolean
 }
+
+/** The expiry of a candidate that stays for as long as it is in the edge's room. */
+const WHILE_IN_ROOM = Number.POSITIVE_INFINITY
 
 /** The byte between a message's tag and its proof says whether it is a request or a reply. */
 const REQUEST = 0
@@ -109,7 +113,7 @@ export class Finder {
     this.#sources = this.#chooseSources(waypost, connector)
     this.#timers = [
       setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
-      setInterval(() => this.#retry(), REDIAL_MS),
+      setInterval(() => this.#expireAndRedial(), REDIAL_MS),
     ]
     this.#poll()
 
@@ -130,10 +134,11 @@ export class Finder {
     const open = new Map<string, Finder>()
     host.peers.onMessage((from, bytes) => {
       for (const finder of open.values()) {
-        finder.#receive(from, bytes)
+        finder.#receiveProof(from, bytes)
       }
     })
 
+    // Links to found peers stay open even while they are idle.
     getLinks(host).holdWhile((endpoint) =>
       [...open.values()].some((finder) => finder.#isFound(endpoint)),
     )
@@ -205,6 +210,7 @@ export class Finder {
     }
   }
 
+  /** Joins the group's hidden room at the edge, and makes each accepted member a candidate. */
   #joinRoom(): Meeting {
     const room = meet(this.#host, `waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
@@ -214,13 +220,14 @@ export class Finder {
         }
 
         room.connect(member)
-        this.#addCandidate(member, 'edge', Number.POSITIVE_INFINITY)
+        this.#addCandidate(member, 'edge', WHILE_IN_ROOM)
         return true
       },
       memberLeft: ({ connectionId }) => {
         this.#candidates.delete(connectionId)
       },
       closed: (reason) => {
+        // The next poll joins the room again.
         this.#room = undefined
 
         for (const [key, { source }] of this.#candidates) {
@@ -236,9 +243,9 @@ export class Finder {
     return room
   }
 
-  #retry(): void {
-    for (const [key, { untilMs }] of this.#candidates) {
-      if (untilMs <= nowMs()) {
+  #expireAndRedial(): void {
+    for (const [key, { expiresAtMs }] of this.#candidates) {
+      if (expiresAtMs <= nowMs()) {
         this.#candidates.delete(key)
       }
     }
@@ -305,14 +312,15 @@ export class Finder {
     return this.#found.get(connectionId)?.id === id
   }
 
-  #addCandidate({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
+  /** A known candidate keeps its first source and its later expiry, and gets our proof again. */
+  #addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
     const endpoint = { id, connectionId }
     const known = this.#candidates.get(connectionId)
-    if (known === undefined || known.untilMs <= untilMs) {
+    if (known === undefined || known.expiresAtMs <= expiresAtMs) {
       this.#candidates.set(connectionId, {
         endpoint,
         source: known?.source ?? source,
-        untilMs,
+        expiresAtMs,
         isProofSent: false,
       })
     } else {
@@ -323,6 +331,7 @@ export class Finder {
     this.#linkChanged(endpoint)
   }
 
+  /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
   #linkChanged({ connectionId }: Endpoint): void {
     const candidate = this.#candidates.get(connectionId)
     const found = this.#found.get(connectionId)
@@ -357,7 +366,8 @@ export class Finder {
     this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
   }
 
-  #receive(from: Endpoint, message: Uint8Array): void {
+  /** Every finder sees every message, and ignores those with the tag of another group. */
+  #receiveProof(from: Endpoint, message: Uint8Array): void {
     const tag = message.subarray(0, KEY_BYTES)
     const kind = message[KEY_BYTES]
     const proof = message.subarray(KEY_BYTES + 1)
@@ -365,8 +375,10 @@ export class Finder {
       return
     }
 
+    // A peer that we have already found is not put to the application's `accept` again.
     const isProof = this.#key.isProof(proof, from, this.#host.self)
-    if (!isProof || !(this.#isFound(from) || this.#accepts(from.id))) {
+    const isMember = isProof && (this.#isFound(from) || this.#accepts(from.id))
+    if (!isMember) {
       return this.#host.report.dropped('not-a-member')
     }
 
@@ -406,58 +418,5 @@ export class Finder {
     this.#room?.leave()
     this.#introductions.close()
     this.#found.clear()
-  }
-}
-
-function checkFindPeers(
-  { listener, options: own }: NodeConnector,
-  name: string,
-  options: FindPeersOptions,
-): void {
-  if (typeof name !== 'string' || name === '') {
-    throw new TypeError(
-      "findPeers: the second argument must be the name of the group, such as 'printers'",
-    )
-  }
-
-  checkOptions('findPeers', options, ['mdns', 'edge', 'dht', 'dns', 'list', 'sources', 'accept'])
-
-  const { mdns, dht, dns, list, sources, accept } = options
-  for (const flag of ['mdns', 'edge', 'dht'] as const) {
-    if (typeof (options[flag] ?? true) !== 'boolean') {
-      throw new TypeError(`findPeers: ${flag} must be a boolean`)
-    }
-  }
-
-  if (dns !== undefined && (typeof dns !== 'string' || !/^[\w.-]+$/.test(dns))) {
-    throw new TypeError("findPeers: dns must be a domain, such as 'example.com'")
-  }
-
-  if (list !== undefined && !(Array.isArray(list) && list.every(parseAddress))) {
-    throw new TypeError(
-      "findPeers: list must be an array of addresses, such as ['10.0.0.7:4000'] or ['ID@example.com:4000']",
-    )
-  }
-
-  const isSource = (source: PeerSource) =>
-    typeof source?.name === 'string' && typeof source.find === 'function'
-  if (sources !== undefined && !(Array.isArray(sources) && sources.every(isSource))) {
-    throw new TypeError('findPeers: sources must be a list of { name, find }')
-  }
-
-  if (accept !== undefined && typeof accept !== 'function') {
-    throw new TypeError('findPeers: accept must be a function')
-  }
-
-  if (own.token !== undefined && accept === undefined) {
-    throw new TypeError(
-      'findPeers: discovered peers present no token, so a client with a token must set `accept`',
-    )
-  }
-
-  if (listener === undefined && (mdns || dht || dns || list || sources)) {
-    throw new TypeError(
-      'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
-    )
   }
 }

@@ -42,10 +42,14 @@ export class FrameSocket {
 
   send(kind: TcpFrameKind, payload: Uint8Array): void {
     const { writable, writableLength } = this.socket
-    if (!writable || (kind === 'gossip' && writableLength > DATAGRAM_QUEUE_BYTES_MAX)) {
+
+    // Gossip frames are unreliable, so we drop them instead of queueing them behind a backlog.
+    const isDroppable = kind === 'gossip' && writableLength > DATAGRAM_QUEUE_BYTES_MAX
+    if (!writable || isDroppable) {
       return
     }
 
+    // A peer that has stopped reading must not make us buffer without limit.
     if (writableLength + this.#bulkBytes > UNSENT_BYTES_MAX) {
       return this.close()
     }
@@ -81,6 +85,7 @@ export class FrameSocket {
   #read(chunk: Uint8Array): void {
     try {
       for (const [kind, payload] of this.#reader.read(chunk)) {
+        // The handler of an earlier frame in this chunk may have closed the socket.
         if (this.socket.destroyed) {
           return
         }

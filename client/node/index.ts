@@ -32,7 +32,7 @@ declare module '../core/index.ts' {
 
 const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
 
-/** A process downloads nothing, so it has every feature that works in Node unless it chooses. */
+/** Bundle size does not matter in Node, so every feature that works there is on by default. */
 const DEFAULT_FEATURES = [connections, failover, mail, peerExchange]
 
 const connectors = new WeakMap<Waypost, NodeConnector>()
@@ -68,9 +68,10 @@ function toClientOptions(options: NodeOptions): ConnectOptions {
   const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
   const result: Record<string, unknown> = { features: DEFAULT_FEATURES, ...shared }
 
-  const choice = typeof identity === 'string' ? { name: identity } : identity
-  if (choice) {
-    result.identity = directory === undefined ? { ...choice } : { ...choice, directory }
+  const identityOptions = typeof identity === 'string' ? { name: identity } : identity
+  if (identityOptions) {
+    result.identity =
+      directory === undefined ? { ...identityOptions } : { ...identityOptions, directory }
   }
 
   // A login chooses its identity itself, but also stores it in the folder.
@@ -147,11 +148,14 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
     )
   }
 
-  if ((port !== 0 || portMapping !== false) && (!tcp || relayOnly)) {
+  const needsTcp = port !== 0 || portMapping !== false
+  const hasTcp = tcp && !relayOnly
+  if (needsTcp && !hasTcp) {
     throw new TypeError(
       'connect: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`',
     )
   }
 }
 
+/** Accepts an IPv4 address, with or without a port. */
 const isGateway = (text: string) => isIPv4(parseAddress(text)?.host ?? String(text))

@@ -1,6 +1,9 @@
 // Establishes links without the edge. Two peers exchange their ids over a TCP socket, which then
 // carries their signaling and relayed traffic in place of a room. The ids are only claims until the
 // link's handshake has verified them.
+//
+// An introduction is the first frame in each direction: the group's tag, the sender's peer id, and
+// its connection id. A circuit is the route through such a socket that the link then uses.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -26,6 +29,7 @@ const NO_ANSWER =
 
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
+  /** True once the endpoint has proved that it belongs to the group. */
   isFound(endpoint: Endpoint): boolean
   /** Called when a link exists to an endpoint that may belong to the group. */
   introduced(endpoint: Endpoint, source: string): void
@@ -60,7 +64,7 @@ export class Introductions {
     this.#owner = owner
     this.#ownIntroduction = Buffer.concat([tag, bytes, session])
     this.#stopExpecting = connector.listener?.expect('introduction', tag, (socket, payload) =>
-      this.#accepted(socket, payload),
+      this.#answerIncoming(socket, payload),
     )
   }
 
@@ -87,6 +91,7 @@ export class Introductions {
         return socket.close()
       }
 
+      // The dial counts as answered even if we go on to refuse the peer.
       resolve(endpoint)
 
       if (!this.#owner.accepts(endpoint.id)) {
@@ -101,6 +106,7 @@ export class Introductions {
     return promise
   }
 
+  /** Protects the endpoint's socket from being closed to make room for unverified ones. */
   verified({ connectionId }: Endpoint): void {
     const linkSocket = this.#linkSockets.get(connectionId)
     if (linkSocket !== undefined) {
@@ -115,7 +121,8 @@ export class Introductions {
     }
   }
 
-  #accepted(socket: FrameSocket, payload: Uint8Array): void {
+  /** Answers the introduction on a socket that a peer has opened to us. */
+  #answerIncoming(socket: FrameSocket, payload: Uint8Array): void {
     const endpoint = this.#parseIntroduction(payload)
 
     // We answer our own call too, so that the dialler learns that the address is ours.
@@ -179,6 +186,7 @@ export class Introductions {
     this.#owner.introduced(endpoint, source)
   }
 
+  /** Connects the socket's frames to the link. When the socket closes, the link ends too. */
   #openCircuit(socket: FrameSocket, endpoint: Endpoint, address: Address | undefined): void {
     const { host, dialled } = this.#connector
     const { connectionId } = endpoint
@@ -199,6 +207,7 @@ export class Introductions {
     }
 
     const end = () => {
+      // This socket has already ended, and another one may carry the link by now.
       if (this.#linkSockets.get(connectionId)?.socket !== socket) {
         return
       }

@@ -45,6 +45,7 @@ function interfaceAddresses() {
 
 /** Returns this machine's addresses, IPv4 first, or the loopback address if it has no network. */
 export function interfaceHosts(): readonly string[] {
+  // An address with a scope id is link-local, and means nothing to a peer.
   const hosts = interfaceAddresses()
     .filter(({ internal, scopeid }) => !internal && !scopeid)
     .map(({ address }) => address)
@@ -77,7 +78,8 @@ export function isSystemPort(port: number): boolean {
  * cannot trigger DNS requests.
  */
 export function mayDial({ host, port }: Address): boolean {
-  if (isIP(host) === 0 || isSystemPort(port)) {
+  const isHostName = isIP(host) === 0
+  if (isHostName || isSystemPort(port)) {
     return false
   }
 
@@ -122,6 +124,8 @@ export class PublicHost {
       signal: this.#host.signal,
     })
     const { address } = await response.json()
+
+    // An address that no peer may dial is not worth advertising. The port is arbitrary.
     if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
       this.known = address
     }

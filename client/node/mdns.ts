@@ -1,5 +1,5 @@
 // Advertises this peer on the local network as a DNS-SD service (RFC 6763), and finds peers with
-// the same tag. The peer's id is not advertised.
+// the same tag, which is derived from the group's name. The peer's id is not advertised.
 
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
@@ -26,6 +26,7 @@ export class Mdns implements PeerSource {
   readonly #tag: string
   readonly #port: number
   readonly #onChange: (addresses: readonly string[]) => void
+  /** The random name of our service instance. It also lets us recognise our own responses. */
   readonly #label = randomBytes(8).toString('hex')
   /** One socket per interface, so that multicast works without a default route. */
   readonly #sockets = new Map<string, MulticastDNS>()
@@ -54,7 +55,7 @@ export class Mdns implements PeerSource {
     })
 
     signal.throwIfAborted()
-    this.#followInterfaces((host) => library.default({ interface: host, bind: '0.0.0.0' }))
+    this.#updateSockets((host) => library.default({ interface: host, bind: '0.0.0.0' }))
 
     for (const socket of this.#sockets.values()) {
       socket.query(SERVICE, 'PTR')
@@ -89,7 +90,7 @@ export class Mdns implements PeerSource {
   }
 
   /** Keeps one socket open for each of the machine's current IPv4 addresses. */
-  #followInterfaces(openSocket: (host: string) => MulticastDNS): void {
+  #updateSockets(openSocket: (host: string) => MulticastDNS): void {
     const hosts = interfaceHosts().filter((host) => isIPv4(host))
     for (const host of this.#sockets.keys()) {
       if (!hosts.includes(host)) {
@@ -115,7 +116,7 @@ export class Mdns implements PeerSource {
         this.#answerSoon()
       }
     })
-    socket.on('response', (response, { address }) => this.#read(response, address))
+    socket.on('response', (response, { address }) => this.#onResponse(response, address))
   }
 
   #removeSocket(host: string): void {
@@ -150,13 +151,16 @@ export class Mdns implements PeerSource {
    * Records the peer that a response advertises. The peer's IP address is the packet's source
    * address, which must be on the local network (RFC 6762, section 11).
    */
-  #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
+  #onResponse({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
     const records = [...answers, ...additionals]
-    const text = records.find(
+    const tagRecord = records.find(
       (record) => record.type === 'TXT' && String(record.data) === `tag=${this.#tag}`,
     )
-    const service = records.find((record) => record.type === 'SRV' && record.name === text?.name)
-    if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) {
+    const service = records.find(
+      (record) => record.type === 'SRV' && record.name === tagRecord?.name,
+    )
+    const isOurOwn = service?.name.startsWith(this.#label)
+    if (service?.type !== 'SRV' || isOurOwn) {
       return
     }
 

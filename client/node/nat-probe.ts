@@ -15,6 +15,7 @@ const PREDICTION_AWAITED_MS = 1_000
 export class NatProbe {
   #detected: NatObservation | undefined
 
+  /** The distance between the ports that the NAT assigns, or undefined if they have no pattern. */
   get portStep(): number | undefined {
     return findPortStep(this.#detected?.mapped ?? [])
   }
@@ -30,9 +31,9 @@ export class NatProbe {
    * That round trip is saved once the NAT is known not to be symmetric.
    */
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
-    const mayBeRegular =
-      !this.#detected || this.#detected.nat === 'symmetric' || this.portStep !== undefined
-    if (stunUrls.length === 0 || !mayBeRegular) {
+    const mayBeSymmetric = this.#detected === undefined || this.#detected.nat === 'symmetric'
+    const mayBePredictable = mayBeSymmetric || this.portStep !== undefined
+    if (stunUrls.length === 0 || !mayBePredictable) {
       return []
     }
 

@@ -1,6 +1,8 @@
 // A direct path from a Node peer. A single offer and answer describe all transports. TCP gets a
 // head start, and the first transport to open is used. If the two ends happen to open different
 // transports at the same moment, both close and negotiation starts over.
+//
+// The core's negotiation machine calls the public methods, and learns the results from `#dispatch`.
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
@@ -40,6 +42,7 @@ export interface PathOwner {
   readonly natProbe: NatProbe
   readonly options: NodeOptions
   readonly addresses: readonly Address[]
+  /** The addresses at which peers have already been reached, by connection id. */
   readonly dialled: ReadonlyMap<string, Address>
   readonly paths: Set<NodePath>
 }
@@ -56,6 +59,7 @@ export class NodePath implements DirectPath {
   #socket: FrameSocket | undefined
   #rtc: RtcConnection | undefined
   #ownSdp = ''
+  /** Empty until the peer's offer or answer has arrived. */
   #peerSdp = ''
   #isStarted = false
   #isOfferer = false
@@ -95,6 +99,7 @@ export class NodePath implements DirectPath {
 
     this.#peerSdp = sdp
     this.#start('answerer', parseAbilities(sdp), () => {
+      // The core may call off an attempt that is unlikely to get through the two NATs.
       if (this.listener.skipIfUnlikely()) {
         return
       }
@@ -105,9 +110,11 @@ export class NodePath implements DirectPath {
     })
   }
 
+  /** Tries TCP if both peers have it. After its head start, we turn to WebRTC or give up. */
   acceptAnswer(sdp: string): void {
     this.#enqueue(() => {
-      if (this.#peerSdp !== '') {
+      const isAlreadyAnswered = this.#peerSdp !== ''
+      if (isAlreadyAnswered) {
         return
       }
 
@@ -136,7 +143,7 @@ export class NodePath implements DirectPath {
     })
   }
 
-  /** The ends depend on which transport opens, so they are not known any earlier. */
+  /** Returns what identifies both ends of the path. That depends on which transport has opened. */
   readEnds(): Ends | undefined {
     const { ours, theirs } = this.#ends()
     return ours && theirs && { ours, theirs }
@@ -196,6 +203,7 @@ export class NodePath implements DirectPath {
     })
   }
 
+  /** Sends our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
   #describe(as: 'offer' | 'answer', round: number): void {
     const webrtcPart = this.#rtc?.describe(as) ?? ''
     const tcpPart = this.#tcp ? tcpLine(this.#tcp.own) : ''
@@ -211,7 +219,8 @@ export class NodePath implements DirectPath {
    */
   async #predictPorts(): Promise<void> {
     const { natProbe, options } = this.#owner
-    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false) {
+    const isTryingWebRtc = this.#rtc !== undefined && this.transport === undefined
+    if (this.#hasPredicted || !isTryingWebRtc || options.portPrediction === false) {
       return
     }
 
@@ -245,6 +254,7 @@ export class NodePath implements DirectPath {
     }
   }
 
+  /** TCP has won, so the link's channels use this socket, and WebRTC is abandoned. */
   #useSocket(socket: FrameSocket, transport: Transport): void {
     this.#socket = socket
     socket.onClose = () => this.giveUp()

@@ -24,6 +24,9 @@ const MAPPING_RETRY_MS = 60_000
 
 type Mapped = Extract<MappingStatus, { state: 'mapped' }>
 
+/** All three protocols remove a mapping when they are asked for a lease of no time. */
+const REMOVAL_SECONDS = 0
+
 const PROTOCOLS = ['pcp', 'nat-pmp', 'upnp'] as const
 
 export class PortMapping {
@@ -55,18 +58,21 @@ export class PortMapping {
 
     // If the router does not answer, it removes the mapping when the lease ends.
     if (this.#status.state === 'mapped') {
-      await this.#request(this.#status.protocol, 0).catch(() => {})
+      await this.#request(this.#status.protocol, REMOVAL_SECONDS).catch(() => {})
     }
 
     this.#status = { state: 'failed', reason: 'the client is closed' }
   }
 
+  /** Requests or renews the mapping with the first protocol that works, and sets the alarm. */
   async #map(): Promise<void> {
-    const last = this.#status.state === 'mapped' ? this.#status : undefined
+    const previous = this.#status.state === 'mapped' ? this.#status : undefined
     const problems: string[] = []
 
     // The protocol that worked last time is tried first.
-    const protocols = new Set(last === undefined ? PROTOCOLS : [last.protocol, ...PROTOCOLS])
+    const protocols = new Set(
+      previous === undefined ? PROTOCOLS : [previous.protocol, ...PROTOCOLS],
+    )
     for (const protocol of protocols) {
       if (this.#isClosed) {
         return
@@ -74,7 +80,7 @@ export class PortMapping {
 
       try {
         const lease = await this.#request(protocol, LEASE_SECONDS)
-        this.#granted(protocol, lease, last)
+        this.#recordLease(protocol, lease, previous)
         return
       } catch (error) {
         problems.push(`${protocol}: ${(error as Error).message}`)
@@ -82,24 +88,24 @@ export class PortMapping {
     }
 
     // An existing mapping stays valid until it expires, even if a renewal fails.
-    if (last === undefined || last.expiresAt <= Date.now()) {
+    if (previous === undefined || previous.expiresAt <= Date.now()) {
       this.#status = { state: 'failed', reason: problems.join('; ') }
     }
 
     this.#renewIn(MAPPING_RETRY_MS)
   }
 
-  #granted(
+  #recordLease(
     protocol: Mapped['protocol'],
     { publicPort, seconds }: Lease,
-    last: Mapped | undefined,
+    previous: Mapped | undefined,
   ): void {
     if (publicPort === 0 || seconds === 0) {
       throw new Error('the router granted an empty mapping')
     }
 
     const leaseMs = Math.min(seconds, LEASE_SECONDS) * 1_000
-    const renewals = last === undefined ? 0 : last.renewals + 1
+    const renewals = previous === undefined ? 0 : previous.renewals + 1
     this.#status = {
       state: 'mapped',
       protocol,
@@ -132,6 +138,7 @@ export class PortMapping {
     const publicPort = this.#status.state === 'mapped' ? this.#status.publicPort : port
     const request = { port, publicPort, seconds, nonce: this.#nonce }
 
+    // The configured gateway may include a port.
     const gateway = parseAddress(host) ?? { host, port: GATEWAY_PORT }
     return requestFromGateway(gateway, protocol === 'pcp' ? PCP : NAT_PMP, request)
   }

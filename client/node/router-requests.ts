@@ -43,6 +43,7 @@ export function findGateway(table: string): string | undefined {
     return Buffer.from(hex, 'hex').reverse().join('.')
   }
 
+  // netstat calls the route `default` on macOS, and `0.0.0.0` on Windows.
   return /^\s*(?:default|0\.0\.0\.0\s+0\.0\.0\.0)\s+(\d+\.\d+\.\d+\.\d+)/m.exec(table)?.[1]
 }
 
@@ -63,6 +64,7 @@ export async function requestFromGateway(
     const request = { ...fields, host: socket.address().address }
     socket.on('error', () => reject(new Error(`${gateway.host} does not support this protocol`)))
     socket.on('message', (datagram) => {
+      // A datagram that does not answer our request decodes to undefined, and is ignored.
       const answer = protocol.decode(datagram, request)
       if (answer === 'refused') {
         reject(new Error(`${gateway.host} refused the request`))
@@ -91,8 +93,8 @@ export async function requestFromGateway(
 }
 
 /**
- * Requests a mapping over UPnP. The library is large, so applications have to install it
- * themselves.
+ * Requests a mapping over UPnP, or removes it if `seconds` is 0. The library is large, so
+ * applications have to install it themselves.
  */
 export async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch(() => {

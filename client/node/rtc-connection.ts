@@ -98,12 +98,14 @@ export class RtcConnection {
 
   /** Starts ICE. Throws if the description is invalid. */
   accept(as: 'offer' | 'answer', sdp: string): void {
-    if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application') {
+    const mediaSections = sdp.match(/^m=\w*/gm)?.join()
+    if (mediaSections !== 'm=application') {
       throw new TypeError(
         'the SDP must contain exactly one data channel section, and no audio or video',
       )
     }
 
+    // Candidates inside the SDP must pass the same checks as those that arrive later.
     const inlineCandidates = [...sdp.matchAll(/^a=(candidate:.*)/gm)]
     this.addCandidates(inlineCandidates.map(([, candidate = '']) => candidate))
 
@@ -111,7 +113,7 @@ export class RtcConnection {
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
 
     for (const candidate of this.#peerCandidates.keys()) {
-      this.#addCandidate(candidate)
+      this.#applyCandidate(candidate)
     }
 
     this.#sendCandidates()
@@ -137,7 +139,7 @@ export class RtcConnection {
       }
 
       this.#peerCandidates.set(candidate, address)
-      this.#addCandidate(candidate)
+      this.#applyCandidate(candidate)
     }
   }
 
@@ -148,6 +150,8 @@ export class RtcConnection {
     }
 
     try {
+      // A peer that has stopped reading is disconnected. Long before that, we drop the messages of
+      // the gossip channel, which is unreliable anyway.
       const unsentBytes = channel.bufferedAmount()
       if (unsentBytes > UNSENT_BYTES_MAX) {
         this.#fail()
@@ -211,7 +215,8 @@ export class RtcConnection {
     this.#listener.closed()
   }
 
-  #addCandidate(candidate: string): void {
+  /** Does nothing before the remote description is set. `accept` then applies all candidates. */
+  #applyCandidate(candidate: string): void {
     try {
       if (this.#mid !== undefined && this.#state !== 'closed') {
         this.#pc.addRemoteCandidate(candidate, this.#mid)
@@ -239,7 +244,7 @@ function canonicalHost(host: string): string {
 }
 
 /** The library reaches STUN and TURN servers by UDP only. */
-function nativeServers({ urls, username, credential: password }: IceServer): NativeServer[] {
+function nativeServers({ urls, username, credential }: IceServer): NativeServer[] {
   return [urls].flat().flatMap((url): NativeServer[] => {
     const [, scheme, hostname, port = STUN_PORT] = UDP_SERVER.exec(url) ?? []
     if (hostname === undefined) {
@@ -250,8 +255,8 @@ function nativeServers({ urls, username, credential: password }: IceServer): Nat
       return [{ hostname, port: Number(port) }]
     }
 
-    return username && password
-      ? [{ hostname, port: Number(port), username, password, relayType: 'TurnUdp' }]
+    return username && credential
+      ? [{ hostname, port: Number(port), username, password: credential, relayType: 'TurnUdp' }]
       : []
   })
 }

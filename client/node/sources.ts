@@ -17,6 +17,7 @@ const DHT_TTL_MS = 3_600_000
  */
 const DHT_ADDRESSES_MAX = 3
 
+/** Reads addresses from a domain's TXT records (`waypost=host:port`) and its SRV records. */
 export function dnsSource(domain: string): PeerSource {
   const find = async () => {
     const [texts, services] = await Promise.allSettled([
@@ -53,7 +54,8 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
     await connector.publicHost.refresh()
 
     const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
-    if (text === published.text && leaseClockMs() < published.renewAtMs) {
+    const isUpToDate = text === published.text && leaseClockMs() < published.renewAtMs
+    if (isUpToDate) {
       return
     }
 

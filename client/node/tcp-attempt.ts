@@ -1,6 +1,10 @@
 // One attempt to connect two Node peers over TCP. Each peer dials all of the other's addresses and
 // also tries a simultaneous open. The offerer picks the first socket on which it receives the
 // answerer's hello. See protocol/node/README.md.
+//
+// Each peer puts a random token into its offer or answer. A hello carries the hash of the
+// receiver's token, which shows that the sender belongs to this attempt. The offerer then sends
+// `chosen` on the socket that both will keep. To "punch" is to try the simultaneous open.
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
@@ -45,9 +49,11 @@ export class TcpAttempt {
   #punchTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor(options: TcpAttemptOptions) {
-    const { listener, addresses, publicHost: host } = options
+    const { listener, addresses, publicHost } = options
     const punch =
-      host === undefined ? undefined : { host, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
+      publicHost === undefined
+        ? undefined
+        : { host: publicHost, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.own = { token: randomBytes(32).toString('hex'), punch, addresses }
     this.#stopExpecting = listener.expect('hello', helloKey(this.own), (socket, key) => {
@@ -55,8 +61,10 @@ export class TcpAttempt {
         return socket.close()
       }
 
-      this.#watch(socket, 'tcp')
+      this.#addSocket(socket, 'tcp')
 
+      // The peer has dialled us, and its hello has arrived. The offerer may now choose this socket.
+      // The answerer returns the hello, and waits to be told.
       if (options.isOfferer) {
         this.#received(socket, 'hello', key)
       } else if (this.peer !== undefined) {
@@ -69,6 +77,7 @@ export class TcpAttempt {
   start(peer: TcpDescription, known: Address | undefined): void {
     this.peer = peer
 
+    // The answerer's hello may have arrived before its answer did.
     if (this.#choose()) {
       return
     }
@@ -76,7 +85,7 @@ export class TcpAttempt {
     const allowed = peer.addresses.filter(mayDial)
     for (const { host, port } of known ? [known, ...allowed] : allowed) {
       const socket = new FrameSocket(connect({ host, port }))
-      this.#watch(socket, 'tcp')
+      this.#addSocket(socket, 'tcp')
       socket.send('hello', helloKey(peer))
     }
 
@@ -113,7 +122,7 @@ export class TcpAttempt {
     }
 
     const socket = new FrameSocket(connect({ host: to.host, port: to.port, localPort: from.port }))
-    this.#watch(socket, 'tcp-punched', () => {
+    this.#addSocket(socket, 'tcp-punched', () => {
       if (tries > 1) {
         this.#punchTimer = setTimeout(() => this.#punch(peer, tries - 1), PUNCH_SPACING_MS)
       }
@@ -122,17 +131,20 @@ export class TcpAttempt {
     socket.send('hello', helloKey(peer))
   }
 
-  #watch(socket: FrameSocket, transport: Transport, onFailure?: () => void): void {
+  #addSocket(socket: FrameSocket, transport: Transport, onFailure?: () => void): void {
     this.#sockets.set(socket, transport)
     socket.onFrame = (kind, key) => this.#received(socket, kind, key)
     socket.onClose = () => {
       this.#greeted.delete(socket)
+
+      // A socket that we closed ourselves is no longer in the map, and has not failed.
       if (this.#sockets.delete(socket)) {
         onFailure?.()
       }
     }
   }
 
+  /** Handles a `hello` or a `chosen` frame. Both must carry the hash of our token. */
   #received(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
     if (!equalBytes(key, helloKey(this.own))) {
       return socket.close()
@@ -161,6 +173,7 @@ export class TcpAttempt {
     return true
   }
 
+  /** Hands the socket to the caller, and closes all others. */
   #finish(socket: FrameSocket): void {
     const transport = this.#sockets.get(socket) ?? 'tcp'
     this.#sockets.delete(socket)

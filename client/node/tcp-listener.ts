@@ -18,12 +18,13 @@ type Handler = (socket: FrameSocket, payload: Uint8Array) => void
 
 export class TcpListener {
   port = 0
-  readonly #server = createServer((socket) => this.#accepted(socket))
+  readonly #server = createServer((socket) => this.#routeByFirstFrame(socket))
   readonly #dropped: (reason: string) => void
   readonly #handlers = new Map<string, Handler>()
   /** Sockets that have not sent a frame yet, oldest first, with their remote addresses. */
   readonly #silent = new Map<FrameSocket, string>()
 
+  /** `dropped` is told the reason whenever a connection is turned away. */
   constructor(dropped: (reason: string) => void) {
     this.#dropped = dropped
   }
@@ -64,16 +65,16 @@ export class TcpListener {
     }
   }
 
-  #accepted(raw: Socket): void {
+  #routeByFirstFrame(raw: Socket): void {
     const socket = new FrameSocket(raw)
     const timer = setTimeout(() => socket.close(), FIRST_FRAME_MS)
-    const forget = () => {
+    const stopWaiting = () => {
       clearTimeout(timer)
       this.#silent.delete(socket)
     }
-    socket.onClose = forget
+    socket.onClose = stopWaiting
     socket.onFrame = (kind, payload) => {
-      forget()
+      stopWaiting()
 
       const handler = this.#handlers.get(handlerName(kind, payload))
       if (handler !== undefined) {
@@ -97,10 +98,11 @@ export class TcpListener {
    */
   #evict(): void {
     const byAddress = Map.groupBy(this.#silent.keys(), (socket) => this.#silent.get(socket))
-    const [oldest] = [...byAddress.values()].reduce((largest, sockets) =>
+    const largestGroup = [...byAddress.values()].reduce((largest, sockets) =>
       sockets.length > largest.length ? sockets : largest,
     )
 
+    const [oldest] = largestGroup
     if (oldest !== undefined) {
       this.#silent.delete(oldest)
       oldest.close()

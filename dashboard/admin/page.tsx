@@ -13,6 +13,7 @@ import { type AuditLog, AuditPanel } from './audit-panel.tsx'
 import { type Blacklist, BlacklistPanel } from './blacklist/panel.tsx'
 import { TokenPanel } from './token-panel.tsx'
 
+/** `rest` is the part of the URL fragment after the page's name. Here it names the network. */
 export function Page({ rest, isVisible }: PageProps) {
   const network = parseNetwork(rest)
   const isSignedIn = useStore(adminToken) !== undefined
@@ -20,15 +21,15 @@ export function Page({ rest, isVisible }: PageProps) {
 
   // If this request fails, the form stays, and signing in reports the cause.
   const edge = useResource<{ admin?: true }>('v1/bootstrap', { isActive: isVisible && !isSignedIn })
-  const isClosed = edge.value !== undefined && !edge.value.admin
+  const hasNoAdminToken = edge.value !== undefined && !edge.value.admin
 
   return (
     <div class="page">
       <div class="page-head">
         <h2>Administration</h2>
-        {!isClosed && <NetworkForm page="admin" rest={rest} />}
+        {!hasNoAdminToken && <NetworkForm page="admin" rest={rest} />}
       </div>
-      {isClosed ? (
+      {hasNoAdminToken ? (
         <ClosedPanel />
       ) : (
         <TokenPanel isSignedIn={isSignedIn} problem={problem} onProblem={setProblem} />
@@ -52,6 +53,7 @@ function AdminPanels({ network, isActive, onRejected }: AdminPanelsProps) {
   const log = useResource<AuditLog>('network/audit', { isActive })
   const { failure } = blacklist
 
+  // Signing in sends no request of its own, so this is where we learn that the token is wrong.
   useLayoutEffect(() => {
     if (failure && isUnauthorized(failure)) {
       setAdminToken(undefined)

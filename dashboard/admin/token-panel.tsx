@@ -10,7 +10,7 @@ import { Panel } from '../ui/panel.tsx'
 const PRINTABLE_ASCII = /^[\x20-\x7e]+$/
 
 interface SignInProps {
-  /** Why the last token was rejected. */
+  /** Why the last token was rejected, or empty if it was not. */
   readonly problem: string
   onProblem(problem: string): void
 }
@@ -41,8 +41,9 @@ function SignIn({ problem, onProblem }: SignInProps) {
       return
     }
 
+    const isBoxChecked = readField(form, 'remember') !== ''
     onProblem('')
-    setAdminToken(token, { remember: readField(form, 'remember') !== '' })
+    setAdminToken(token, { remember: isBoxChecked })
   }
 
   return (

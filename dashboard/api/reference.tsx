@@ -56,6 +56,7 @@ export function Reference({ api }: { api: Api }) {
 
 function RouteDetails({ route, api }: { route: Route; api: Api }) {
   const credentials = route.security.map((choice) => Object.keys(choice).join() || 'none')
+  const hasInput = route.parameters !== undefined || route.requestBody !== undefined
 
   return (
     <details>
@@ -65,7 +66,7 @@ function RouteDetails({ route, api }: { route: Route; api: Api }) {
       </summary>
       <Prose text={route.description} />
 
-      {(route.parameters ?? route.requestBody) && <h4>Request</h4>}
+      {hasInput && <h4>Request</h4>}
       <dl>
         {route.parameters?.map((parameter) => (
           <div key={parameter.name}>

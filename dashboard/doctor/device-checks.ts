@@ -14,6 +14,8 @@ export const BROWSER_CHECKS: readonly Check[] = [
 
 function checkWebRtc({ platform }: Examination): Finding {
   const { ok, bad } = outcomes('webrtc', 'WebRTC')
+
+  // A browser can probe UDP only through WebRTC, so the probes exist exactly if WebRTC works.
   if (platform.udp !== undefined) {
     return ok('Supported.')
   }
@@ -60,6 +62,7 @@ async function checkStorage(): Promise<Finding> {
   )
 }
 
+/** Writes one value, because opening a database can succeed where writing to it fails. */
 function testIndexedDb(): Promise<void> {
   const name = 'waypost-doctor'
   return new Promise((resolve, reject) => {
@@ -97,7 +100,7 @@ async function checkPermissions(): Promise<Finding> {
     problems.push(`The content security policy blocked: ${[...violations].join(', ')}.`)
   }
 
-  if (!(await workersWork())) {
+  if (!(await canStartWorker())) {
     problems.push(
       'Web Workers are blocked. Joining takes longer, and a hidden tab may lose its connection.',
     )
@@ -115,22 +118,22 @@ async function checkPermissions(): Promise<Finding> {
 
 const WORKER_TIMEOUT_MS = 3_000
 
-function workersWork(): Promise<boolean> {
+function canStartWorker(): Promise<boolean> {
   return new Promise((resolve) => {
     try {
       const url = URL.createObjectURL(new Blob(['postMessage(0)'], { type: 'text/javascript' }))
       const worker = new Worker(url)
-      const end = (works: boolean) => {
+      const finish = (works: boolean) => {
         worker.terminate()
         URL.revokeObjectURL(url)
         resolve(works)
       }
 
-      setTimeout(end, WORKER_TIMEOUT_MS, false)
-      worker.onmessage = () => end(true)
+      setTimeout(finish, WORKER_TIMEOUT_MS, false)
+      worker.onmessage = () => finish(true)
       worker.onerror = (event) => {
         event.preventDefault()
-        end(false)
+        finish(false)
       }
     } catch {
       resolve(false)

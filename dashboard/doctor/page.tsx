@@ -16,6 +16,7 @@ const LABELS: Readonly<Record<CheckState, Label>> = {
   skipped: { tone: 'quiet', text: 'Skipped' },
 }
 
+const NO_TOKEN = ''
 const COPIED_FOR_MS = 2_000
 
 export function Page() {
@@ -28,6 +29,7 @@ export function Page() {
     void run(token.current?.value.trim() ?? '')
   }
 
+  // Without access to the clipboard, we select the report, so that the user can copy it.
   function selectReport() {
     if (details.current?.lastChild) {
       details.current.open = true
@@ -73,6 +75,7 @@ interface Conclusion {
   readonly report?: string
 }
 
+/** Runs the checks once, and again on `run`. `conclusion` is undefined while they are running. */
 function useChecks() {
   const [findings, setFindings] = useState<readonly Finding[]>([])
   const [conclusion, setConclusion] = useState<Conclusion | undefined>(undefined)
@@ -84,6 +87,8 @@ function useChecks() {
 
     function add(finding: Finding) {
       setFindings((earlier) => [...earlier, finding])
+
+      // Only an edge that requires tokens has this check, so only then do we ask for one.
       if (finding.id === 'token') {
         setNeedsToken(true)
       }
@@ -97,7 +102,7 @@ function useChecks() {
   }, [])
 
   useLayoutEffect(() => {
-    void run('')
+    void run(NO_TOKEN)
   }, [run])
 
   return { findings, conclusion, needsToken, run }

@@ -23,6 +23,7 @@ async function observeNat(servers: readonly IceServer[]): Promise<ObservedNat | 
     return undefined
   }
 
+  // A server-reflexive candidate is our address as a STUN server saw it.
   const reflexive = gathered.candidates.find(({ type }) => type === 'srflx')
   return { type: natOf(gathered), publicAddress: reflexive?.address }
 }

@@ -63,9 +63,9 @@ async function readHealth(): Promise<Health> {
       signal: AbortSignal.timeout(TIMEOUT_MS),
     })
     const body = await response.text()
-    const limit = quotaProblemOfResponse(response.status, body)
-    if (limit !== undefined) {
-      return { kind: 'quota', reason: limit }
+    const quotaProblem = quotaProblemOfResponse(response.status, body)
+    if (quotaProblem !== undefined) {
+      return { kind: 'quota', reason: quotaProblem }
     }
 
     const { status, reason, warning } = JSON.parse(body) as Partial<Record<string, string>>
@@ -77,6 +77,7 @@ async function readHealth(): Promise<Health> {
       return { kind: status, reason: String(reason) }
     }
 
+    // Any other status is the edge's own report of a problem. Without one, something else answered.
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

@@ -63,7 +63,8 @@ export async function requestJson<T>(
       signal: signal === undefined ? timeout : AbortSignal.any([timeout, signal]),
     })
 
-    const json = response.status === 204 ? {} : await response.json().catch(() => undefined)
+    const hasNoContent = response.status === 204
+    const json = hasNoContent ? {} : await response.json().catch(() => undefined)
     if (!response.ok) {
       return { failure: toFailure(response.status, json?.error ?? {}) }
     }

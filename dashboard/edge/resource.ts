@@ -45,6 +45,8 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
   const token = useStore(adminToken)
   const isPaused = useStore(tabIsHidden) || !isActive
   const [outcome, setOutcome] = useState<Outcome<T>>({})
+
+  // Counting up is how `reload` makes the effect below run again.
   const [reloads, setReloads] = useState(0)
 
   useLayoutEffect(() => {
@@ -58,6 +60,7 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
         return
       }
 
+      // After most failures we keep showing the last value, but not once access has been denied.
       if ('value' in result) {
         setOutcome({ value: result.value, loadedAtMs: Date.now() })
       } else if (isUnauthorized(result.failure)) {
@@ -78,7 +81,8 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
 export function usePolling({ value, failure, reload }: Resource<unknown>, everyMs: number): void {
   useLayoutEffect(() => {
     const isLoading = value === undefined && failure === undefined
-    if (isLoading || isUnauthorized(failure) || failure?.code === 'disabled') {
+    const wouldBeRefused = isUnauthorized(failure) || failure?.code === 'disabled'
+    if (isLoading || wouldBeRefused) {
       return
     }
 

@@ -12,7 +12,7 @@ const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', l
 type Backlog = NetworkHealth['backlog']
 
 interface QueueProps extends PollingProps {
-  /** It comes with the health, which is polled more often than the statistics of mail. */
+  /** The clients' send queues. This comes from /network/health, which is polled more often. */
   readonly backlog: Backlog | undefined
 }
 
@@ -61,6 +61,7 @@ function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   return `${plural(total.depth, 'message')} (${bytes(total.bytes)}) ${where}.${oldest}`
 }
 
+/** A readable name for each code with which the edge refuses a request. */
 const REFUSALS: Readonly<Record<string, string>> = {
   'rate-limited': 'Too many requests',
   'too-large': 'Too large',

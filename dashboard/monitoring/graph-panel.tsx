@@ -20,6 +20,7 @@ const ZOOM_STEP = 1.5
 
 const NO_TOPOLOGY: Topology = { atMs: 0, truncated: false, peers: [], rooms: [], links: [] }
 
+/** The topology is loaded again whenever `revision` changes. */
 type GraphPanelProps = PollingProps & { readonly revision: unknown }
 
 export function GraphPanel(props: GraphPanelProps) {
@@ -28,6 +29,7 @@ export function GraphPanel(props: GraphPanelProps) {
   const [view, setView] = useState<GraphView | undefined>(undefined)
   const canvas = useRef<HTMLCanvasElement>(null)
 
+  // The view draws outside the component tree, so effects pass it the topology and the selection.
   useLayoutEffect(() => {
     const created = new GraphView(canvas.current as HTMLCanvasElement, setSelected)
     setView(created)

@@ -22,6 +22,7 @@ const POLL_MS_MIN = 1_000
 const INITIAL_POLL_MS = 10_000
 const FULL_REFRESH_POLLS = 4
 
+/** `rest` is the part of the URL fragment after the page's name. Here it names the network. */
 export function Page({ rest, isVisible }: PageProps) {
   const network = parseNetwork(rest)
 
@@ -54,7 +55,8 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
     everyMs: FULL_REFRESH_POLLS * everyMs,
   }
 
-  // The topology is loaded again whenever this changes.
+  // The topology is loaded again when the totals change, or when the health request starts or stops
+  // failing.
   const revision = failure?.code ?? (value && fingerprint(value))
 
   return (
@@ -62,6 +64,7 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
       <StatusPanel health={health} everyMs={everyMs} />
       <GraphPanel {...polling} revision={revision} />
       {value && <HistoryPanel {...value} />}
+      {/* Each optional feature, such as topics, can add a panel. */}
       {Object.entries<FC<PollingProps>>(featurePanels).map(([name, FeaturePanel]) => (
         <FeaturePanel key={name} {...polling} />
       ))}

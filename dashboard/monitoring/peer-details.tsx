@@ -122,12 +122,14 @@ function BanStatus({ network, id, isActive }: { network: string; id: string; isA
   const isAdmin = useStore(adminToken) !== undefined
 
   // A peer that has just left is unknown to the edge, but can still be banned.
-  const canChange = failure ? failure.code === 'no-such-peer' : value !== undefined
+  const hasLeft = failure?.code === 'no-such-peer'
+  const isLoaded = failure === undefined && value !== undefined
+  const canChange = isLoaded || hasLeft
   const isBanned = !failure && Boolean(value?.blacklisted)
 
   return (
     <div>
-      <Note>{failure?.message ?? (value && describeListing(value))}</Note>
+      <Note>{failure?.message ?? (value && describeBan(value))}</Note>
       {isAdmin && canChange && (
         <BanControls network={network} id={id} isBanned={isBanned} onChanged={reload} />
       )}
@@ -137,6 +139,7 @@ function BanStatus({ network, id, isActive }: { network: string; id: string; isA
 
 /** Returns a peer's links, fastest first, each with the peer at its other end. */
 function findLinks({ topology: { peers, links }, peer }: PeerProps) {
+  // A link names its two ends, `a` and `b`, by their indexes in `peers`.
   const index = peers.indexOf(peer)
 
   return links
@@ -177,7 +180,7 @@ function describeLink(peer: string, link: TopologyLink): string {
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
-function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {
+function describeBan({ seenAtMs, blacklisted }: PeerInfo): string {
   const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
   if (blacklisted === null) {
     return `${seen}Not banned.`

@@ -36,6 +36,7 @@ export function PeerList(props: PeerListProps) {
     setShownMax(PAGE_SIZE)
   }
 
+  // From the search field, Enter or the down arrow moves on to the first result.
   function enterList(event: KeyboardEvent) {
     if (event.key === 'Enter' || event.key === 'ArrowDown') {
       event.preventDefault()
@@ -120,7 +121,7 @@ function PeerOptions({ list, peers, topology, selected, onSelect, onHover }: Pee
   )
 }
 
-/** Returns undefined if the key does not move the selection. */
+/** Returns undefined if the key does not move the selection. `current` is -1 without one. */
 function indexAfterKey(key: string, current: number, last: number): number | undefined {
   const targets: Readonly<Record<string, number>> = {
     ArrowDown: current + 1,
@@ -135,6 +136,7 @@ function indexAfterKey(key: string, current: number, last: number): number | und
   return target === undefined ? undefined : Math.max(0, Math.min(last, target))
 }
 
+/** Returns the peers that match the query. Those with a name come first, in order of that name. */
 function findPeers(topology: Topology, query: string): TopologyPeer[] {
   function matches(peer: TopologyPeer): boolean {
     const places = [peer.region, describePlace(topology, peer), ...roomNames(topology, peer)]

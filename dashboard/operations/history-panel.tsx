@@ -28,8 +28,8 @@ const CHARTS = [
 ]
 
 export function HistoryPanel({ points, stepMs }: DeploymentView) {
-  // The last point has only a part of its counts, so these charts are headed by their totals,
-  // which the tables add up to.
+  // The last point is incomplete, so the charts of counts show the range's total instead of the
+  // latest value.
   const total = (kind: 'requests' | 'refused' | 'joins') =>
     `${count(points.reduce((sum, point) => sum + point[kind], 0))} in total`
   const totals = {

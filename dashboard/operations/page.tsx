@@ -18,6 +18,7 @@ const RANGES = ['hour', 'day', 'month', 'year']
  */
 const REFRESH_MS = 60_000
 
+/** `rest` is the part of the URL fragment after the page's name. Here it names the time range. */
 export function Page({ rest, isVisible }: PageProps) {
   const current = RANGES.includes(rest) ? rest : 'hour'
 

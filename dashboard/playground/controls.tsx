@@ -1,4 +1,5 @@
-// The switches, and the panel that explains the one that was used last.
+// The switches, and the panel that explains the one that was used last. Each runs an experiment,
+// whose story is the list of steps that have happened so far.
 
 import { EXPERIMENTS } from './experiments.ts'
 import type { Playground } from './playground.ts'

@@ -29,6 +29,7 @@ const GUEST_PLACES = [
 
 const reachesEdge = (user: User | undefined) => user?.room.state === 'connected'
 
+/** `stage` is undefined until the users have connected. `isTapped` shows the raw traffic. */
 export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }) {
   const isCutOff = stage !== undefined && !reachesEdge(stage.ada) && !reachesEdge(stage.bob)
 
@@ -131,8 +132,11 @@ function printBytes(bytes: Uint8Array): string {
   return String.fromCharCode(...bytes.subarray(0, FRAME_BYTES_SHOWN)).replace(/[^ -~]/g, '·')
 }
 
+/** Draws the users and their wires. The stylesheet colours each wire by its `data-wire`. */
 function Topology({ stage }: StageProps) {
   const { path, label } = describePath(stage)
+
+  // A connection to the edge carries the chat, unless that has a direct path.
   const toEdge = (user: User | undefined) => {
     if (!reachesEdge(user)) {
       return 'cut'
@@ -187,6 +191,7 @@ function Topology({ stage }: StageProps) {
   )
 }
 
+/** Returns the path that a message from Ada to Bob would take now. */
 function describePath(stage: Stage | undefined) {
   const via = stage?.ada.friend?.via
   if (via === undefined) {

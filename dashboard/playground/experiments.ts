@@ -1,4 +1,7 @@
 // The things that a visitor can try, each with its explanation, its code and its script.
+//
+// A script acts for Ada and Bob, the playground's two users. It gets the stage, which holds their
+// clients and can cut their connections, and a story, which shows each step to the visitor.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { requestJson } from '../edge/request.ts'
@@ -23,6 +26,7 @@ export interface Experiment {
 }
 
 const PATHS = { direct: 'directly', relay: 'through the relay', mailbox: 'from his mailbox' }
+/** What each user types into the shared packing list. */
 const ITEMS = {
   ada: ['a compass', 'apples', 'plasters', 'a torch'],
   bob: ['sandwiches', 'a camera', 'sun cream', 'tea'],
@@ -290,8 +294,10 @@ room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected
 
   async start(stage, story) {
     const { ada, bob, outages } = stage
+    const isOnlyOutage = (outage: Outage) => outages.size === 1 && outages.has(outage)
 
-    if (outages.size === 1 && outages.has('direct')) {
+    // The other switches have been turned off again, so the relay works.
+    if (isOnlyOutage('direct')) {
       await mergeNotes(stage, story)
       return 'They are talking through the relay. Turn the last switch off too.'
     }
@@ -302,7 +308,7 @@ room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected
       return `You stopped them. ${edits}, each in their own copy.`
     })
 
-    return outages.size === 1 && outages.has('edge')
+    return isOnlyOutage('edge')
       ? 'Only the edge can set up a new direct connection. Bring it back, and the edits merge.'
       : 'Turn the switches off, and the edits merge.'
   },
@@ -342,6 +348,7 @@ function countGuests({ ada }: Stage): number {
   return ada.guests.filter(({ name, via }) => GUESTS.includes(name) && via !== undefined).length
 }
 
+/** Polls /network/health until it counts at least `peersMin` peers, and resolves to the count. */
 async function waitForPeersInHealth(peersMin: number, signal: AbortSignal): Promise<number> {
   for (let poll = 0; poll < HEALTH_POLLS_MAX; poll++) {
     const result = await requestJson<{ peers: number }>('network/health', { signal })

@@ -20,12 +20,14 @@ export function Page({ isVisible }: PageProps) {
   const stage = state.phase === 'ready' ? state.stage : undefined
 
   // Ada notices a real outage long before the header's next poll would.
-  useLayoutEffect(checkHealth, [stage?.ada.room.state === 'reconnecting'])
+  const isAdaReconnecting = stage?.ada.room.state === 'reconnecting'
+  useLayoutEffect(checkHealth, [isAdaReconnecting])
 
   // A phone cannot show everything at once, so each click scrolls to its effect.
   useLayoutEffect(() => {
     if (experiment !== WELCOME) {
-      const part = experiment === WIRETAP || experiment === ADD_PEERS ? '.between' : '.account'
+      const showsAtEdge = experiment === WIRETAP || experiment === ADD_PEERS
+      const part = showsAtEdge ? '.between' : '.account'
       document.querySelector(`.playground ${part}`)?.scrollIntoView({ block: 'nearest' })
     }
   }, [story])

@@ -1,4 +1,7 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
+//
+// The stage holds the clients of the two users, Ada and Bob. Each switch belongs to an experiment,
+// which may cause an outage on the stage. A story is one run of an experiment's script.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { describePeers } from '../monitoring/known-peers.ts'
@@ -31,7 +34,9 @@ export class Playground {
   story: Story | undefined
   readonly switchedOn = new Set<Experiment>()
   readonly #onChange: () => void
+  /** Aborting it closes the stage. */
   #running = new AbortController()
+  /** Aborting it interrupts the current story. */
   #playing = new AbortController()
 
   constructor(onChange: () => void) {
@@ -105,13 +110,14 @@ export class Playground {
     this.#onChange()
   }
 
+  /** Handles a click on an experiment's switch or button, and plays the story that follows. */
   toggle(experiment: Experiment): void {
     if (this.state.phase !== 'ready') {
       return
     }
 
     const { stage } = this.state
-    this.#settlePreviousSwitch(stage, experiment)
+    this.#finishPreviousSwitch(stage, experiment)
 
     const { outage, start, stop } = experiment
     const isTurningOff = stop !== undefined && this.switchedOn.has(experiment)
@@ -123,6 +129,8 @@ export class Playground {
       this.switchedOn.add(experiment)
     }
 
+    // An outage's own script assumes that everything else works, and makes its cut at the right
+    // moment. On top of another outage, we cut at once and play a general story instead.
     if (outage !== undefined && hasOtherOutage) {
       if (!isTurningOff) {
         stage.cut(outage)
@@ -137,12 +145,12 @@ export class Playground {
   }
 
   /** The previous story is about to be interrupted, perhaps before its switch has taken effect. */
-  #settlePreviousSwitch(stage: Stage, next: Experiment): void {
+  #finishPreviousSwitch(stage: Stage, next: Experiment): void {
     const previous = this.experiment
     if (previous.outage !== undefined && this.switchedOn.has(previous)) {
       stage.cut(previous.outage)
     } else if (previous !== next) {
-      this.#correctSwitch(stage)
+      this.#turnOffIfIneffective(stage)
     }
   }
 
@@ -176,6 +184,7 @@ export class Playground {
     }
   }
 
+  /** Interrupts the current story and starts another. `notice` becomes its first step. */
   async #play(stage: Stage, experiment: Experiment, script: Script, notice?: string) {
     this.#playing.abort()
     this.#playing = new AbortController()
@@ -194,12 +203,12 @@ export class Playground {
     })
 
     if (this.story === story) {
-      this.#correctSwitch(stage)
+      this.#turnOffIfIneffective(stage)
     }
   }
 
   /** A story can fail, or be interrupted, before its switch has taken effect. */
-  #correctSwitch(stage: Stage): void {
+  #turnOffIfIneffective(stage: Stage): void {
     if (!isInEffect(stage, this.experiment)) {
       this.switchedOn.delete(this.experiment)
       this.#onChange()

@@ -1,4 +1,5 @@
 // The playground's devices, the users on them, and the state of the network between them.
+// A device is a hidden iframe with its own clients, whose connections we can cut separately.
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import { describePeers } from '../monitoring/known-peers.ts'
@@ -33,6 +34,7 @@ export class Stage {
   readonly #devices = new Map<string, Device>()
   readonly #signal: AbortSignal
   readonly #onChange: () => void
+  /** Aborting it removes the guests' device. Undefined while there are no guests. */
   #guests: AbortController | undefined
 
   /** Resolves once both users are in the room. The signal removes all devices. */

@@ -31,6 +31,7 @@ export class Story {
     try {
       this.suggestion = await script()
     } catch (error) {
+      // The failure replaces the step that was running, if there was one.
       const running = this.steps.at(-1)?.state === 'running' ? this.steps.pop() : undefined
       const text = `${running?.text ?? 'This'} failed: ${(error as Error).message}.`
       this.steps.push({ text, state: 'failed' })
@@ -53,6 +54,7 @@ export class Story {
     }
   }
 
+  /** Polls `check` until it returns a truthy value, and resolves to that. Throws on a timeout. */
   async until<Value>(check: () => Value | false | undefined): Promise<Value> {
     for (let waitedMs = 0; waitedMs < WAIT_MAX_MS; waitedMs += POLL_MS) {
       const value = check()

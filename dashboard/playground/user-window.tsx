@@ -14,9 +14,10 @@ interface WindowProps {
 
 export function UserWindow({ name, user }: WindowProps) {
   const { tone, text } = describeConnection(user)
-  const { pointer, name: friendName } = user?.friend?.presence ?? {}
+  const friend = user?.friend?.presence
+  const pointer = friend?.pointer
 
-  const point = ({ currentTarget, x, y }: PointerEvent) => {
+  const sharePointer = ({ currentTarget, x, y }: PointerEvent) => {
     const box = (currentTarget as Element).getBoundingClientRect()
     user?.point({ x: (x - box.x) / box.width, y: (y - box.y) / box.height })
   }
@@ -27,7 +28,7 @@ export function UserWindow({ name, user }: WindowProps) {
       data-user={name}
       data-connection={tone}
       aria-label={`${name}’s window`}
-      onPointerMove={point}
+      onPointerMove={sharePointer}
       onPointerLeave={() => user?.point(null)}
     >
       <header>
@@ -42,7 +43,7 @@ export function UserWindow({ name, user }: WindowProps) {
       {pointer && (
         <span
           class="pointer"
-          data-user={friendName}
+          data-user={friend?.name}
           aria-hidden="true"
           style={{ left: `${pointer.x * 100}%`, top: `${pointer.y * 100}%` }}
         />

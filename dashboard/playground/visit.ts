@@ -21,6 +21,7 @@ export function loadVisit(): Visit {
   }
 }
 
+/** Returns this browser's random value of that name, which is created on the first visit. */
 function loadSecret(name: string): string {
   const key = `waypost-playground-${name}`
   const random = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36))

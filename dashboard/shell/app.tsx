@@ -21,6 +21,7 @@ const ACCESS_NOTICES: Readonly<Record<Access, string>> = {
 export function App() {
   const [access, setAccess] = useState<Access | undefined>(undefined)
   const { current, visited } = useNavigation(access)
+  const isEdgeClosed = access !== undefined && isClosed(access)
 
   useLayoutEffect(() => {
     void fetchAccess().then(setAccess)
@@ -38,7 +39,7 @@ export function App() {
       <main>
         <QuotaNotice />
         {[...visited].map(([name, rest]) =>
-          name === 'try' && access && isClosed(access) ? (
+          name === 'try' && isEdgeClosed ? (
             <ClosedPlayground key={name} isVisible={name === current} />
           ) : (
             <LazyPage key={name} name={name} rest={rest} isVisible={name === current} />
@@ -61,6 +62,7 @@ function useNavigation(access: Access | undefined): Navigation {
   })
 
   useLayoutEffect(() => {
+    // The playground, whose page is called `try`, cannot run on an edge that requires tokens.
     const firstPage = access && isClosed(access) ? '#network' : '#try'
 
     function navigate() {

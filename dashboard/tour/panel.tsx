@@ -21,6 +21,7 @@ export function TourPanel() {
   const { tone, text } = describeProgress(steps, isConnected)
 
   useLayoutEffect(() => {
+    // The graph learns the peers' names, and which of them the shown step is about.
     const described = peers.map((peer) => [
       peer.id,
       { ...peer, isHighlighted: step?.highlighted.includes(peer.name) },

@@ -78,6 +78,7 @@ function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point
   return <div ref={container} class="chart-place" aria-hidden="true" />
 }
 
+/** Returns the text above a chart: the latest value of each of its lines. */
 function describeLatest<Point>({ spec, points, isSparse }: ChartProps<Point>): string {
   const texts = spec.lines.map(({ label, value }) => {
     const values = points.map(value)

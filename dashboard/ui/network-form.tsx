@@ -1,5 +1,5 @@
 // The form for choosing a network. The name is stored in the URL fragment, so links and reloads
-// show the same network.
+// show the same network. `rest` is the part of that fragment after the page's name.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import { type PageName, pageAddress } from '../router.ts'

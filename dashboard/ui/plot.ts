@@ -15,6 +15,7 @@ export interface ChartSpec<Point> {
   readonly title: string
   readonly lines: readonly Line<Point>[]
   readonly format: (value: number) => string
+  /** A fixed end for the y axis. */
   readonly max?: number
 }
 
@@ -50,8 +51,9 @@ function timeRange({ data: [times] }: uPlot): uPlot.Range.MinMax {
 export class Plot<Point extends { readonly atMs: number }> {
   readonly #container: HTMLElement
   readonly #spec: ChartSpec<Point>
+  /** Marks each value with a dot, because one between two gaps has no line. */
   readonly #isSparse: boolean
-  readonly #sizes = new ResizeObserver(() => this.#resize())
+  readonly #resizeObserver = new ResizeObserver(() => this.#resize())
   readonly #stopWatchingColors = watchColorScheme(() => this.#restyle())
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
@@ -60,7 +62,7 @@ export class Plot<Point extends { readonly atMs: number }> {
     this.#container = container
     this.#spec = spec
     this.#isSparse = isSparse
-    this.#sizes.observe(container)
+    this.#resizeObserver.observe(container)
   }
 
   show(points: readonly Point[]): void {
@@ -72,20 +74,23 @@ export class Plot<Point extends { readonly atMs: number }> {
   }
 
   dispose(): void {
-    this.#sizes.disconnect()
+    this.#resizeObserver.disconnect()
     this.#stopWatchingColors()
     this.#plot?.destroy()
   }
 
+  /** The colours are part of the plot's options, so a new colour scheme needs a new plot. */
   #restyle(): void {
     this.#plot?.destroy()
     this.#plot = undefined
     this.#resize()
   }
 
+  /** Creates the plot once it is visible and has data, and later keeps it at the right width. */
   #resize(): void {
     const width = this.#container.clientWidth
-    if (width === 0 || (this.#data[0]?.length ?? 0) === 0) {
+    const pointCount = this.#data[0]?.length ?? 0
+    if (width === 0 || pointCount === 0) {
       return
     }
 

@@ -35,6 +35,7 @@ export function useStore<T>(store: Store<T>): T {
 
   useLayoutEffect(() => {
     const update = () => setRendered(() => store.value)
+    // The value may have changed between the render and this effect.
     update()
     return store.subscribe(update)
   }, [store])

@@ -54,6 +54,7 @@ export function addressText({ host, port, id }: Address): string {
   return id === undefined ? hostAndPort : `${id}@${hostAndPort}`
 }
 
+/** Returns the SDP attribute. A dash stands for a missing `punch` address. */
 export function tcpLine({ token, punch, addresses }: TcpDescription): string {
   const fields = [token, punch ? addressText(punch) : '-', ...addresses.map(addressText)]
   return `a=waypost-tcp:${fields.join(' ')}\r\n`
@@ -70,6 +71,7 @@ export function parseTcpDescription(sdp: string): TcpDescription | undefined {
   return { token, punch, addresses: addresses.filter((address) => address !== undefined) }
 }
 
+/** Returns the transports that an offer or answer describes. A media section means WebRTC. */
 export function parseAbilities(sdp: string): Abilities {
   return { tcp: TCP_LINE.test(sdp), webrtc: /^m=/m.test(sdp) }
 }

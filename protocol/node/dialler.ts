@@ -1,6 +1,6 @@
 // Decides when to dial the addresses that a finder's sources report. An address is dialled with
 // backoff until a peer is found there, and again once that peer is lost. An address that several
-// sources report is dialled only once.
+// sources report is dialled only once. The host, client/node/finder.ts, opens the sockets.
 
 import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { type Address, parseAddress } from './addresses.ts'
@@ -33,14 +33,18 @@ export interface DiallerOptions<Peer> {
   readonly random: Random
 }
 
+/** The due time of an address that is being dialled, so that no second attempt starts. */
+const WHILE_DIALLING = Number.POSITIVE_INFINITY
+
 interface Target<Peer> {
   readonly address: Address
   /** The sources that report this address, starting with the first to do so. */
   readonly sources: Set<string>
   /** Who last answered at this address. */
   peer?: Peer
+  /** The attempts since a peer was last found here. Each one doubles the delay. */
   tries: number
-  /** Infinite while an attempt is under way. */
+  /** The earliest time for the next attempt, or WHILE_DIALLING. */
   dueAtMs: number
 }
 
@@ -96,6 +100,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
       this.#targets.set(text, target)
     }
 
+    // An address is forgotten once no source reports it any more.
     for (const [text, { sources }] of this.#targets) {
       if (!reported.includes(text)) {
         sources.delete(source)
@@ -113,13 +118,15 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
     const effects: DiallerEffect[] = []
 
     for (const target of this.#targets.values()) {
-      if (target.peer !== undefined && !this.#options.isWanted(target.peer)) {
+      // While the peer at this address is connected, we reset the backoff for when it is lost.
+      const needsNoDial = target.peer !== undefined && !this.#options.isWanted(target.peer)
+      if (needsNoDial) {
         target.tries = 0
       } else if (nowMs >= target.dueAtMs) {
         const [source = ''] = target.sources
         const attempt = { address: target.address, source }
 
-        target.dueAtMs = Number.POSITIVE_INFINITY
+        target.dueAtMs = WHILE_DIALLING
         this.#attempts.set(attempt, target)
         effects.push({ kind: 'dial', attempt })
       }

@@ -44,6 +44,7 @@ export class FrameReader {
     }
   }
 
+  /** Returns the size of the whole frame, or undefined while its header is incomplete. */
   #frameLength(header: Uint8Array): number | undefined {
     if (header.length < HEADER_BYTES) {
       return undefined

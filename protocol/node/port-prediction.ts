@@ -34,7 +34,7 @@ const PRIORITY = 100 * 2 ** 24
 
 /**
  * Returns the step between the public ports of consecutive flows, or undefined unless the NAT
- * assigns them in a regular pattern.
+ * assigns them in a regular pattern. `mapped` lists the public addresses that STUN servers saw.
  */
 export function findPortStep(mapped: readonly Address[]): number | undefined {
   const [previous, last] = mapped.slice(-2)

@@ -8,6 +8,7 @@ import { createGunzip, createGzip } from 'node:zlib'
 import type { PageContent, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
 import { CommandError } from '../../command-error.ts'
 
+const CHUNK_BYTES = 2 ** 18
 const HEADER = '{"waypostBackup":1}'
 const END = '{"end":true}'
 /**
@@ -44,10 +45,12 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
     rmSync(partial, { force: true })
     const file = createWriteStream(partial, { mode: 0o600, flags: 'wx', flush: true })
     await once(file, 'open')
-    await pipeline(lines, createGzip({ strategy: HUFFMAN_ONLY, chunkSize: 2 ** 18 }), file)
+    await pipeline(lines, createGzip({ strategy: HUFFMAN_ONLY, chunkSize: CHUNK_BYTES }), file)
     renameSync(partial, path)
   } catch (error) {
-    if (!(error instanceof Error && 'syscall' in error)) {
+    // Any other error comes from reading the pages, and already explains itself.
+    const isFileError = error instanceof Error && 'syscall' in error
+    if (!isFileError) {
       throw error
     }
 
@@ -59,6 +62,7 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
 
 /** Yields the pages of a backup, after checking that the whole file is intact. */
 export async function* readBackup(path: string): AsyncGenerator<FilePage> {
+  // The first pass only checks the file, so that a damaged backup restores nothing.
   let first: string | undefined
   let last: string | undefined
 
@@ -86,11 +90,12 @@ export async function* readBackup(path: string): AsyncGenerator<FilePage> {
 }
 
 async function* readLines(path: string): AsyncGenerator<string> {
-  const text = createGunzip({ chunkSize: 2 ** 18 }).setEncoding('utf8')
+  const text = createGunzip({ chunkSize: CHUNK_BYTES }).setEncoding('utf8')
   pipeline(createReadStream(path), text).catch(() => {}) // Reading `text` throws the same error.
 
   let unfinished = ''
   for await (const chunk of text as AsyncIterable<string>) {
+    // A chunk continues the unfinished line, and each line break in it begins a new one.
     const [rest, ...lines] = chunk.split('\n')
     unfinished += rest
 

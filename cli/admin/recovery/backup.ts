@@ -109,17 +109,21 @@ export async function* readObjects(
   }
 }
 
+/**
+ * Yields the pages of one object, and adds it to `counts`. If the object is written to between two
+ * pages, we start again from its first page. After READS_MAX reads, we accept the mixed pages.
+ */
 async function* readObject(
   api: AdminApi,
   object: StoredObject,
-  first: Page,
+  firstPage: Page,
   counts: BackupCounts,
 ): AsyncGenerator<FilePage> {
-  let current = first
+  let current = firstPage
   let pageNumber = 0
   let reads = 1
   let rows = 0
-  let isMixed = false
+  let isInconsistent = false
 
   for (;;) {
     const { content, next, version } = current
@@ -141,14 +145,14 @@ async function* readObject(
       pageNumber = 0
       rows = 0
     } else if (hasChanged) {
-      isMixed = true
+      isInconsistent = true
     }
   }
 
   counts.objects++
   counts.rows += rows
 
-  if (isMixed) {
+  if (isInconsistent) {
     counts.changing.push(`${object.binding} ${object.name}`)
   }
 }

@@ -48,6 +48,7 @@ const sha256 = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest(
 interface Mailbox {
   readonly host: FeatureHost
   readonly edge: Edge
+  /** The access key, with which a sender may write to this mailbox. */
   readonly key: Buffer
   /** The hashes of the envelopes that were written to this mailbox. */
   readonly messages: Set<string>
@@ -72,6 +73,7 @@ class DrillData {
     this.#edge = edge
   }
 
+  /** Connects one client for each mailbox, and gives the mailbox an access key. */
   async open(network: string): Promise<void> {
     const { access } = await withRetries<{ access: string }>(this.#edge, () =>
       fetch(new URL('v1/bootstrap', this.#edge)),
@@ -113,6 +115,8 @@ class DrillData {
       Array(count).keys(),
       (number) => {
         showProgress(`Writing ${number + 1} of ${count}`)
+
+        // Concurrent writes go to the same mailbox, so that they can share a transaction.
         const mailbox = this.#mailboxes[Math.floor(number / PUTS_PARALLEL) % MAILBOXES] as Mailbox
         return number % 2 === 0 ? this.#putMessage(mailbox) : this.#putRecord(mailbox)
       },
@@ -125,6 +129,7 @@ class DrillData {
     let missing = 0
 
     await inParallel(this.#mailboxes.slice(0, MAILBOXES_READ), async (mailbox) => {
+      // `missing += await …` would read the sum too early, and lose concurrent additions.
       const missingHere = await this.#countMissingMessages(mailbox)
       missing += missingHere
     })
@@ -207,6 +212,7 @@ class DrillData {
   ): Promise<void> {
     const pass = await edge.pass()
     const token = await edge.client.tokens?.cached(undefined)
+    // The credentials are the edge's pass, followed by the encoded access token if there is one.
     const headers = { Authorization: `Bearer ${pass}${token ?? ''}` }
 
     const send = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
@@ -340,6 +346,7 @@ async function hashObjects(pages: AsyncIterable<FilePage>): Promise<Map<string, 
   const digests = new Map<string, string>()
   for await (const { binding, name, page, content } of pages) {
     const key = `${binding} ${name}`
+    // Each hash includes the one before it. Page 0 starts over, as it does after a repeated read.
     const earlierPages = page === 0 ? '' : digests.get(key)
 
     const hash = createHash('sha256').update(`${earlierPages}`).update(JSON.stringify(content))

@@ -11,16 +11,18 @@ import { type FilePage, readBackup } from './backup-file.ts'
 import { inParallel, secondsSince } from './progress.ts'
 
 const USAGE = 'restore https://my-app.example/edge backup.gz'
-const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
+const ISO_TIME_WITH_ZONE = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
 
 export interface RestoreOptions {
   readonly network?: string | undefined
+  /** Also overwrites objects that have data. */
   readonly replace?: boolean | undefined
   /**
    * Limits the restore to one store, given as a binding in wrangler.toml or as the name of a
    * service.
    */
   readonly only?: string | undefined
+  /** The time to roll back to, instead of restoring a file. */
   readonly at?: string | undefined
 }
 
@@ -31,7 +33,7 @@ export async function restore(
 ): Promise<void> {
   const api = new AdminApi(edge, USAGE)
   if (options.at !== undefined && file === undefined) {
-    return rewind(api, options.at, options)
+    return rollBack(api, options.at, options)
   }
 
   if (options.at !== undefined || file === undefined) {
@@ -52,6 +54,7 @@ export async function restore(
   }
 }
 
+/** Uploads the pages of a backup, and counts the objects that were restored and skipped. */
 export async function restoreFile(
   api: AdminApi,
   file: string,
@@ -60,7 +63,7 @@ export async function restoreFile(
   const counts = { restored: 0, skipped: 0, skippedStores: new Set<string>() }
   const restoreId = crypto.randomUUID()
 
-  const write = async ({ content, ...page }: FilePage) => {
+  const uploadPage = async ({ content, ...page }: FilePage) => {
     const query = { ...page, restore: restoreId, replace }
     const { outcome } = await api
       .request<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
@@ -69,6 +72,7 @@ export async function restoreFile(
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
 
+    // An object only stages its pages until the last one arrives, which decides the outcome.
     if (page.last && outcome !== 'staged') {
       counts[outcome]++
     }
@@ -97,21 +101,22 @@ export async function restoreFile(
       if (page.last) {
         yield page
       } else {
-        await write(page)
+        await uploadPage(page)
       }
     }
   }
 
-  await inParallel(lastPages(), write)
+  await inParallel(lastPages(), uploadPage)
   return counts
 }
 
-async function rewind(
+/** Rolls every object back to the state that it had at `time`. */
+async function rollBack(
   api: AdminApi,
   time: string,
   { network, only }: RestoreOptions,
 ): Promise<void> {
-  const at = TIME.test(time) ? Date.parse(time) : Number.NaN
+  const at = ISO_TIME_WITH_ZONE.test(time) ? Date.parse(time) : Number.NaN
   if (Number.isNaN(at)) {
     throw new CommandError(
       `"${time}" is not a time with a zone.`,

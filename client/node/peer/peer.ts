@@ -42,7 +42,7 @@ export async function openPeer(
     // An admin may ask for content at any time.
     const mayHaveContent = admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content')
     if (mayHaveContent) {
-      tasks.add(downloadRoom(waypost))
+      tasks.add(downloadRoomTask(waypost))
     }
 
     answerAdmins(waypost, storageTasks, options)
@@ -69,6 +69,7 @@ function limitBandwidth(waypost: Waypost, options: PeerOptions) {
     relay: relay ? 'on' : 'off',
     uploadKbps,
     downloadKbps,
+    // Forwarding may use the whole upload, but no single peer gets more than half of it.
     forwardKbps: uploadKbps,
     peerForwardKbps: uploadKbps / 2,
   })
@@ -76,17 +77,18 @@ function limitBandwidth(waypost: Waypost, options: PeerOptions) {
 
 function configuredTasks(waypost: Waypost, storage: StorageTasks, options: PeerOptions): Task[] {
   const { rooms = [], topics = [], documents = [], content = [], hop = false, password } = options
-  const secret = password === undefined ? {} : { password }
+  const joinOptions = password === undefined ? {} : { password }
 
   return [
-    ...rooms.map((name) => roomTask(waypost, name, secret)),
-    ...topics.map((name) => topicTask(waypost, name, secret)),
+    ...rooms.map((name) => roomTask(waypost, name, joinOptions)),
+    ...topics.map((name) => topicTask(waypost, name, joinOptions)),
     ...(hop === false ? [] : [hopTask(waypost, hop, options.log)]),
     ...documents.map((document) => storage.createTask({ document })),
     ...content.map((cid) => storage.createTask({ content: cid })),
   ]
 }
 
+/** Lets the admins add and remove documents and content, by messages on the 'keep' channel. */
 function answerAdmins(waypost: Waypost, storage: StorageTasks, options: PeerOptions): void {
   const { admins = [], log } = options
 
@@ -106,18 +108,26 @@ function answerAdmins(waypost: Waypost, storage: StorageTasks, options: PeerOpti
   })
 }
 
-function roomTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
+function roomTask(
+  waypost: Waypost,
+  name: string,
+  joinOptions: { readonly password?: string },
+): Task {
   const start = async () => {
-    const room = await waypost.join(name, secret)
+    const room = await waypost.join(name, joinOptions)
     return { isOver: () => room.state === 'closed', stop: room.close }
   }
 
   return { kind: 'room', name, start }
 }
 
-function topicTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
+function topicTask(
+  waypost: Waypost,
+  name: string,
+  joinOptions: { readonly password?: string },
+): Task {
   const start = async () => {
-    const topic = await openTopic(waypost, name, secret)
+    const topic = await openTopic(waypost, name, joinOptions)
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
     return { isOver: () => topic.state === 'closed', stop: () => topic.close() }
   }
@@ -125,6 +135,7 @@ function topicTask(waypost: Waypost, name: string, secret: { readonly password?:
   return { kind: 'topic', name, start }
 }
 
+/** Serves as a hop, which forwards other peers' traffic along private (onion) routes. */
 function hopTask(
   waypost: Waypost,
   hop: NonNullable<PeerOptions['hop']>,
@@ -132,7 +143,7 @@ function hopTask(
 ): Task {
   const start = async () => {
     const routes = await openPrivateRoutes(waypost, { hop })
-    let last = ''
+    let lastLine = ''
 
     // Private routes recover by themselves, so this check only logs their state.
     const isOver = () => {
@@ -141,11 +152,11 @@ function hopTask(
         layer === undefined
           ? 'hop: waiting for a slot in the directory'
           : `hop: in the ${layer} layer`
-      if (line !== last) {
+      if (line !== lastLine) {
         log?.(line)
       }
 
-      last = line
+      lastLine = line
       return false
     }
 
@@ -159,7 +170,7 @@ function hopTask(
  * Stays in an announced room where other peers can download our content. The room is hidden, so
  * those peers cannot reach our channels through it.
  */
-function downloadRoom(waypost: Waypost): Task {
+function downloadRoomTask(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
     const room = meet(getFeatureHost(waypost, 'peer'), name)

@@ -25,7 +25,7 @@ const CONTENT_TIMEOUT_MS = 3_600_000
  */
 const TASKS_MAX = 500
 
-const FOLDER = 'requests/'
+const REQUESTS_PREFIX = 'requests/'
 /**
  * Matches the end of an invite URL, which holds the document's id, the invite's secret and a name
  * of up to 384 bytes.
@@ -61,7 +61,7 @@ export class StorageTasks {
 
   /** Resumes the requests that earlier runs stored. */
   async restore(): Promise<void> {
-    for (const [, bytes] of await this.#host.storage.list(FOLDER)) {
+    for (const [, bytes] of await this.#host.storage.list(REQUESTS_PREFIX)) {
       const request: KeepRequest = JSON.parse(new TextDecoder().decode(bytes))
       this.#tasks.add(this.createTask(request))
     }
@@ -70,9 +70,10 @@ export class StorageTasks {
   /** Handles an admin's request, and resolves once it has been written to disk. */
   async request(request: KeepRequest): Promise<void> {
     const task = this.createTask(request)
-    const key = FOLDER + taskTitle(task)
+    const key = REQUESTS_PREFIX + taskTitle(task)
 
     if (request.keep === false) {
+      // Committing undefined deletes the key.
       await this.#host.storage.commit(new Map([[key, undefined]]))
       return this.#tasks.remove(task)
     }
@@ -112,7 +113,9 @@ export class StorageTasks {
     throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
 
+  /** Opens a document, which stays in sync until it is deleted, closed to us, or too large. */
   async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
+    // A document that we have never measured needs at least one free byte.
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, inviteUrl)
 
@@ -145,6 +148,7 @@ export class StorageTasks {
     const isGone = () => document.error?.code === 'removed' || document.error?.code === 'deleted'
     const isTooLarge = () => this.#bytesOfOtherTasks(name) + bytes() > this.#bytesMax
 
+    // Once the document has been closed, the task stays over until it is restarted.
     let hasEnded = false
     const isOver = () => {
       hasEnded ||= isGone() || isTooLarge()
@@ -162,10 +166,13 @@ export class StorageTasks {
     return this.#downloads.run(() => this.#keepContent(cid))
   }
 
+  /** Downloads content and provides it to others. The task ends when it is time to renew it. */
   async #keepContent(cid: string): Promise<RunningTask> {
     const dht = dhtOf(this.#waypost)
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
+
+    // The size is known only once the download has begun, so we check it there.
     const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {
       try {
         if (total > CONTENT_MB_MAX * MB) {

@@ -26,8 +26,11 @@ export interface RunningTask {
 interface SupervisedTask {
   readonly task: Task
   running: RunningTask | undefined
+  /** Why the last start failed, or undefined if it did not. */
   problem: string | undefined
+  /** The number of failed starts in a row. */
   failures: number
+  /** The earliest time for the next start. */
   dueAtMs: number
 }
 
@@ -40,7 +43,7 @@ export class Tasks {
   constructor(log: (line: string) => void, closed: AbortSignal) {
     this.#log = log
     this.#closed = closed
-    const timer = setInterval(() => this.#check(), CHECK_MS)
+    const timer = setInterval(() => this.#startDueTasks(), CHECK_MS)
     closed.addEventListener('abort', () => clearInterval(timer))
   }
 
@@ -71,7 +74,7 @@ export class Tasks {
       dueAtMs: 0,
     })
 
-    this.#check()
+    this.#startDueTasks()
   }
 
   async remove(task: Task): Promise<void> {
@@ -86,7 +89,7 @@ export class Tasks {
     await entry.running?.stop()
   }
 
-  #check(): void {
+  #startDueTasks(): void {
     for (const entry of this.#entries.values()) {
       const isDue = nowMs() >= entry.dueAtMs
       if (isDue && (entry.running === undefined || entry.running.isOver())) {
@@ -97,6 +100,8 @@ export class Tasks {
 
   async #start(entry: SupervisedTask): Promise<void> {
     const title = taskTitle(entry.task)
+
+    // No check may start the task again while this attempt is running.
     entry.dueAtMs = Number.POSITIVE_INFINITY
 
     try {
@@ -108,7 +113,9 @@ export class Tasks {
         return
       }
 
-      if (entry.running === undefined || entry.problem !== undefined) {
+      // A routine restart is not worth a line in the log.
+      const wasActive = entry.running !== undefined && entry.problem === undefined
+      if (!wasActive) {
         this.#log(`${title}: active`)
       }
 
@@ -117,7 +124,8 @@ export class Tasks {
       entry.failures = 0
     } catch (error) {
       const { message } = error as Error
-      if (message !== entry.problem && !this.#closed.aborted) {
+      const isNewProblem = message !== entry.problem
+      if (isNewProblem && !this.#closed.aborted) {
         this.#log(`${title}: will try again: ${message}`)
       }
 

@@ -14,7 +14,7 @@ const DURATIONS = {
   Permanent: 0,
 }
 
-/** The value of each option is the duration of a ban in milliseconds. */
+/** The value of each option is the duration of a ban in milliseconds, or 0 for no end. */
 export function DurationOptions() {
   return (
     <>

@@ -40,7 +40,7 @@ export function BlacklistPanel({ network, blacklist, onChanged }: BlacklistPanel
   const idInput = useRef<HTMLInputElement>(null)
   const entries = blacklist.value?.entries ?? []
 
-  async function add(form: HTMLFormElement) {
+  async function submitBan(form: HTMLFormElement) {
     const ban = readBan(form)
     if (!isPeerId(ban.id)) {
       setProblem(INVALID_ID)
@@ -70,7 +70,7 @@ export function BlacklistPanel({ network, blacklist, onChanged }: BlacklistPanel
 
   return (
     <Panel id="blacklist" title="Blacklist">
-      <form class="blacklist-form" onSubmit={handleSubmit(add)}>
+      <form class="blacklist-form" onSubmit={handleSubmit(submitBan)}>
         <Field for="blacklist-id" label="Peer ID">
           <input
             ref={idInput}
@@ -94,6 +94,7 @@ export function BlacklistPanel({ network, blacklist, onChanged }: BlacklistPanel
   )
 }
 
+/** The fields of the form other than the peer's id. */
 function BanFields() {
   return (
     <>

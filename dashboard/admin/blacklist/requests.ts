@@ -26,16 +26,16 @@ export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ba
   }
 
   const result = await requestJson('network/blacklist', { method: 'POST', body })
-  return report(result, `Added ${shortId(id)} to the blacklist`)
+  return announceOrFail(result, `Added ${shortId(id)} to the blacklist`)
 }
 
 export async function unbanPeer(network: string, id: string) {
   const path = `network/blacklist/${encodeURIComponent(id)}`
   const result = await requestJson(path, { method: 'DELETE', network })
-  return report(result, `Removed ${shortId(id)} from the blacklist`)
+  return announceOrFail(result, `Removed ${shortId(id)} from the blacklist`)
 }
 
-function report(result: Result<unknown>, success: string): Failure | undefined {
+function announceOrFail(result: Result<unknown>, success: string): Failure | undefined {
   if ('failure' in result) {
     return result.failure
   }

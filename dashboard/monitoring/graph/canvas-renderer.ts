@@ -1,162 +1,30 @@
 // Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
-import { polygonHull } from 'd3-polygon'
-import { resolveColor } from '../../ui/canvas-colors.ts'
-import { GROUPS, peerGroup, peerLabel, roomLabel } from '../labels.ts'
-import type { Topology, TopologyLink } from '../responses.ts'
+import { peerGroup } from '../labels.ts'
+import type { TopologyLink } from '../responses.ts'
+import { drawLabels } from './canvas-labels.ts'
+import type { Palette } from './palette.ts'
+import {
+  type Emphasis,
+  type Hull,
+  type Point,
+  peerPosition,
+  radiusAt,
+  type Scene,
+  type View,
+} from './scene.ts'
 
-export type Palette = ReturnType<typeof readPalette>
-
-/** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
-export function readPalette(element: Element) {
-  const style = getComputedStyle(element)
-  const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))
-  const unknown = resolveColor('group-unknown')
-
-  return {
-    background: resolveColor('surface'),
-    ink: resolveColor('text'),
-    muted: resolveColor('muted'),
-    direct: resolveColor('good'),
-    relay: resolveColor('link-relay'),
-    hull: resolveColor('accent-text', 0.04),
-    hullLine: resolveColor('accent-text', 0.25),
-    halo: resolveColor('halo', 0.55),
-    font: `12px ${style.fontFamily}`,
-    group: (name: string) => groups.get(name) ?? unknown,
-  }
-}
-
-/** The size of the canvas, and how the graph is moved and scaled on it. */
-export interface View {
-  readonly width: number
-  readonly height: number
-  readonly x: number
-  readonly y: number
-  readonly scale: number
-}
-
-export type Point = [x: number, y: number]
-
-/** Everything that is needed to draw a topology. It refers to peers by their index there. */
-export interface Scene {
-  readonly topology: Topology
-  /** The x and y coordinates of each peer, interleaved. */
-  readonly positions: Float32Array
-  readonly hulls: readonly Hull[]
-  readonly links: readonly LinkGroup[]
-  /** The indexes of each group's peers. */
-  readonly groups: ReadonlyMap<string, readonly number[]>
-  /** The links of each peer. */
-  readonly neighbours: readonly (readonly TopologyLink[])[]
-}
-
-/** The highlighted part: a peer and the peers that it has links with, or a whole group. */
-export interface Emphasis {
-  readonly peer: number | undefined
-  readonly group: string | undefined
-}
-
-/** The outline around a room's members. `x` and `top` are the position of the highest one. */
-export interface Hull {
-  readonly label: string
-  readonly points: readonly Readonly<Point>[]
-  readonly x: number
-  readonly top: number
-  readonly members: number
-}
-
-export interface LinkGroup {
-  readonly path: TopologyLink['path']
-  readonly width: number
-  readonly alpha: number
-  readonly links: readonly TopologyLink[]
-}
-
-export function peerPosition(positions: Float32Array, peer: number): Point {
-  return [positions[peer * 2] ?? 0, positions[peer * 2 + 1] ?? 0]
-}
-
-const NODE_RADIUS = 5.5
+/** The size of the glow behind a peer that the tour points at, in multiples of its radius. */
 const HALO_RADII = 3.6
-/**
- * These thresholds divide links into three latency classes, which are drawn in different styles.
- */
-export const FAST_MS = 60
-export const SLOW_MS = 180
-const HULL_PADDING = 20
-const CIRCLE = Array.from({ length: 16 }, (_, step) => {
-  const angle = (step * Math.PI) / 8
-  return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
-})
 /** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
 const LINES_AT_ONCE = 128
 /** The opacity of links that are not highlighted. */
 const FADED = 0.3
 /** How much larger the highlighted peer is drawn. */
 const EMPHASIS_SCALE = 1.4
-const LABELS_MAX = 100
-const LABEL_SCALE_MIN = 1.6
-const ROOM_LABEL_CHARS = 28
-/** About half the width of a character, in pixels. */
-const LABEL_CHAR_HALF = 3.4
-const LABEL_HEIGHT = 15
 
-const LINK_STYLES = [
-  { aboveMs: SLOW_MS, width: 0.7, alpha: 0.3 },
-  { aboveMs: FAST_MS, width: 1, alpha: 0.45 },
-  { aboveMs: -1, width: 1.6, alpha: 0.65 },
-]
-
-/** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
-export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
-  const findStyle = ({ rttMs }: TopologyLink) =>
-    LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
-
-  return (['relay', 'direct'] as const).flatMap((path) =>
-    LINK_STYLES.map((style) => {
-      const matching = links.filter((link) => link.path === path && findStyle(link) === style)
-      return { path, ...style, links: matching }
-    }),
-  )
-}
-
-/** Returns the convex hull of each room's members, largest first. */
-export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
-  const members: Point[][] = rooms.map(() => [])
-  for (const [index, peer] of peers.entries()) {
-    for (const room of peer.rooms) {
-      members[room]?.push(peerPosition(positions, index))
-    }
-  }
-
-  const hulls = members.flatMap((points, room) => {
-    if (points.length === 0) {
-      return []
-    }
-
-    const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
-    return [
-      {
-        label: roomLabel(rooms[room]?.name ?? '', ROOM_LABEL_CHARS),
-        points: padHull(polygonHull(points) ?? points),
-        x,
-        top,
-        members: points.length,
-      },
-    ]
-  })
-
-  return hulls.sort((one, other) => other.members - one.members)
-}
-
-/** Pads an outline and rounds its corners, by taking the hull of circles around its points. */
-function padHull(hull: Point[]): Point[] {
-  const around = hull.flatMap(([x, y]) => CIRCLE.map(([dx, dy]): Point => [x + dx, y + dy]))
-  return polygonHull(around) ?? around
-}
-
+/** Draws the layers from back to front. With an emphasis, everything else is faded. */
 export function draw(
   context: CanvasRenderingContext2D,
   scene: Scene,
@@ -184,6 +52,7 @@ export function draw(
   drawLabels(context, scene, view, emphasis, palette)
 }
 
+/** Draws the outline around each room's members. */
 function drawHulls(
   context: CanvasRenderingContext2D,
   hulls: readonly Hull[],
@@ -269,6 +138,7 @@ const TIER_SHAPES: Readonly<Record<string, { width: number; height: number }>> =
   phone: { width: 1.5, height: 2.5 },
 }
 
+/** Adds a peer's shape to the current path, without filling it. */
 function tracePeer(
   context: CanvasRenderingContext2D,
   group: string,
@@ -312,10 +182,11 @@ function drawPeers(
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
+  const hasEmphasis = emphasis.peer !== undefined || emphasis.group !== undefined
+
   for (const [group, peers] of groups) {
-    const isHighlighted =
-      emphasis.group === undefined ? emphasis.peer === undefined : emphasis.group === group
-    context.globalAlpha = isHighlighted ? 1 : 0.5
+    const isFaded = hasEmphasis && group !== emphasis.group
+    context.globalAlpha = isFaded ? 0.5 : 1
     context.fillStyle = palette.group(group)
     context.beginPath()
 
@@ -329,6 +200,7 @@ function drawPeers(
   context.globalAlpha = 1
 }
 
+/** Draws one peer, its links and its neighbours again at full strength, over the faded graph. */
 function drawEmphasis(
   context: CanvasRenderingContext2D,
   { topology, positions, neighbours }: Scene,
@@ -376,79 +248,4 @@ function drawEmphasis(
     2 * Math.PI,
   )
   context.stroke()
-}
-
-/** Labels keep the page's font size at every zoom level. */
-function drawLabels(
-  context: CanvasRenderingContext2D,
-  { topology, positions, hulls }: Scene,
-  view: View,
-  emphasis: Emphasis,
-  palette: Palette,
-): void {
-  context.font = palette.font
-  context.textAlign = 'center'
-  context.lineJoin = 'round'
-  context.lineWidth = 3
-  context.strokeStyle = palette.background
-
-  const write = labelWriter(context, view)
-  const writePeer = (index: number) => {
-    const offsetY = radiusAt(view.scale) * view.scale + 18
-    write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
-  }
-
-  // Earlier labels displace later ones, so the most important come first.
-  if (emphasis.peer !== undefined) {
-    writePeer(emphasis.peer)
-  }
-
-  for (const [index, { name }] of topology.peers.entries()) {
-    if (name !== undefined) {
-      writePeer(index)
-    }
-  }
-
-  for (const { label, x, top } of hulls) {
-    write(label, [x, top - HULL_PADDING], -6, palette.muted)
-  }
-
-  if (view.scale >= LABEL_SCALE_MIN) {
-    for (const index of topology.peers.keys()) {
-      writePeer(index)
-    }
-  }
-}
-
-/** Returns a function that writes a label, unless it is off screen or would overlap another. */
-function labelWriter(context: CanvasRenderingContext2D, view: View) {
-  const written: { x: number; y: number; halfWidth: number }[] = []
-
-  return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
-    const x = graphX * view.scale + view.x
-    const y = graphY * view.scale + view.y + offsetY
-    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-    if (!isOnScreen || written.length >= LABELS_MAX) {
-      return
-    }
-
-    const halfWidth = text.length * LABEL_CHAR_HALF
-    const overlaps = written.some(
-      (other) =>
-        Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,
-    )
-    if (overlaps) {
-      return
-    }
-
-    written.push({ x, y, halfWidth })
-    context.strokeText(text, x, y)
-    context.fillStyle = color
-    context.fillText(text, x, y)
-  }
-}
-
-/** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
-export function radiusAt(scale: number): number {
-  return NODE_RADIUS * Math.min(1.8, Math.max(0.7, scale ** -0.45))
 }

@@ -13,18 +13,17 @@ import {
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import { peerGroup } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
+import { draw } from './canvas-renderer.ts'
+import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
+import { type Palette, readPalette } from './palette.ts'
 import {
-  draw,
   type Emphasis,
   linkGroups,
-  type Palette,
   peerPosition,
   radiusAt,
-  readPalette,
   roomHulls,
   type Scene,
-} from './canvas-renderer.ts'
-import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
+} from './scene.ts'
 
 type OnSelect = (peer: string | undefined) => void
 
@@ -35,13 +34,14 @@ const FIT_SCALE_MAX = 1.6
 /** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
 const ASPECT_CHANGE_MAX = 0.25
 const HULLS_EVERY_MS = 100
+/** How close the pointer must be to a peer to hit it. */
 const HIT_PIXELS = 12
 const KEY_STEP = 60
 const KEY_ZOOM = 1.3
 
 export class GraphView {
   readonly #canvas: HTMLCanvasElement
-  readonly #sizes = new ResizeObserver(() => this.#resize())
+  readonly #resizeObserver = new ResizeObserver(() => this.#resize())
   readonly #stopWatchingColors = watchColorScheme(() => {
     this.#palette = undefined
     this.#drawSoon()
@@ -53,14 +53,16 @@ export class GraphView {
   readonly #reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
+  /** What is drawn. It lags behind `#topology` until the worker has sent positions for that. */
   #scene: Scene | undefined
   #topology: Topology | undefined
   #selected: string | undefined
   #hovered: string | undefined
-  #group: string | undefined
+  #emphasizedGroup: string | undefined
+  /** Counts the layouts that we have requested, as the worker does, to ignore outdated results. */
   #lastTask = 0
   /** The aspect ratio of the canvas when the layout was last computed. */
-  #stretch = 1
+  #layoutAspectRatio = 1
   #frame: number | undefined
   #hullsAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
@@ -89,9 +91,10 @@ export class GraphView {
     this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
     this.#canvas.addEventListener('keydown', (event) => this.#onKey(event))
-    this.#sizes.observe(canvas)
+    this.#resizeObserver.observe(canvas)
   }
 
+  /** Shows a topology. It is laid out again only if its peers, rooms or links have changed. */
   show(topology: Topology): void {
     const previous = this.#topology
     this.#topology = topology
@@ -111,7 +114,7 @@ export class GraphView {
 
   dispose(): void {
     this.#worker.terminate()
-    this.#sizes.disconnect()
+    this.#resizeObserver.disconnect()
     this.#stopWatchingColors()
   }
 
@@ -126,7 +129,7 @@ export class GraphView {
   }
 
   emphasizeGroup(group: string | undefined): void {
-    this.#group = group
+    this.#emphasizedGroup = group
     this.#drawSoon()
   }
 
@@ -135,6 +138,7 @@ export class GraphView {
     this.#zoom.scaleBy(select(this.#canvas), factor)
   }
 
+  /** Zooms and pans so that the whole graph is visible, and keeps it so while the layout moves. */
   fit(): void {
     this.#isFitted = true
 
@@ -161,25 +165,27 @@ export class GraphView {
   // ---- layout and drawing
 
   get #aspectRatio(): number {
-    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#stretch
+    // A hidden canvas has no size, and keeps the ratio of the last layout.
+    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#layoutAspectRatio
   }
 
   #layOut({ peers, rooms, links }: Topology): void {
     this.#lastTask++
-    this.#stretch = this.#aspectRatio
+    this.#layoutAspectRatio = this.#aspectRatio
 
     const task: LayoutTask = {
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: this.#stretch,
+      stretch: this.#layoutAspectRatio,
       skipAnimation: this.#reducedMotion.matches,
     }
 
     this.#worker.postMessage(task)
   }
 
+  /** Takes the worker's next positions, which arrive once per frame until the layout settles. */
   #onLayout({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
     if (task !== this.#lastTask || topology === undefined) {
@@ -222,7 +228,7 @@ export class GraphView {
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
 
-    const change = Math.abs(this.#aspectRatio / this.#stretch - 1)
+    const change = Math.abs(this.#aspectRatio / this.#layoutAspectRatio - 1)
     if (this.#topology !== undefined && change > ASPECT_CHANGE_MAX) {
       this.#layOut(this.#topology)
     }
@@ -236,21 +242,19 @@ export class GraphView {
   }
 
   #draw(): void {
-    const { width: pixels, clientWidth: width, clientHeight: height } = this.#canvas
-    if (this.#scene === undefined || width === 0) {
+    const { clientWidth, clientHeight } = this.#canvas
+    if (this.#scene === undefined || clientWidth === 0) {
       return
     }
 
     this.#palette ??= readPalette(this.#canvas)
-    const { x, y, k: scale } = this.#transform
-    this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
-    draw(
-      this.#context,
-      this.#scene,
-      { width, height, x, y, scale },
-      this.#emphasis(),
-      this.#palette,
-    )
+
+    const pixelRatio = this.#canvas.width / clientWidth
+    this.#context.setTransform(pixelRatio, 0, 0, pixelRatio, 0, 0)
+
+    const { x, y, k } = this.#transform
+    const view = { width: clientWidth, height: clientHeight, x, y, scale: k }
+    draw(this.#context, this.#scene, view, this.#emphasis(), this.#palette)
   }
 
   #emphasis(): Emphasis {
@@ -258,7 +262,7 @@ export class GraphView {
     const peers = this.#scene?.topology.peers ?? []
     const index = peers.findIndex((peer) => peer.id === id)
 
-    return { peer: index === -1 ? undefined : index, group: this.#group }
+    return { peer: index === -1 ? undefined : index, group: this.#emphasizedGroup }
   }
 
   // ---- input
@@ -331,7 +335,7 @@ export class GraphView {
 
   #pan(x: number, y: number): void {
     this.#isFitted = false
-    const { k: scale } = this.#transform
+    const scale = this.#transform.k
     this.#zoom.translateBy(select(this.#canvas), x / scale, y / scale)
   }
 }

@@ -56,8 +56,8 @@ const GOLDEN_ANGLE = 2.4
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
 /**
- * The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has
- * settled (`COLD`).
+ * d3 calls a simulation's temperature "alpha", and lowers it from 1 with each tick. An existing
+ * layout restarts at `WARM`, so that it moves only a little. Below `COLD`, it has settled.
  */
 const WARM = 0.35
 const COLD = 0.012
@@ -65,7 +65,7 @@ const COLD = 0.012
 let task = 0
 let stretch = 1
 let peers: Body[] = []
-let known = new Map<string, Body>()
+let bodiesByKey = new Map<string, Body>()
 
 let nextStep: ReturnType<typeof setTimeout> | undefined
 
@@ -76,16 +76,16 @@ function begin(graph: LayoutTask): void {
   stretch = graph.stretch
   clearTimeout(nextStep)
 
-  const isNew = known.size === 0
+  const isFirstLayout = bodiesByKey.size === 0
   const rooms = graph.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
   peers = graph.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
   positionNewPeers(graph, rooms)
 
   const bodies = [...peers, ...rooms]
-  known = new Map(bodies.map((body) => [body.key, body]))
+  bodiesByKey = new Map(bodies.map((body) => [body.key, body]))
 
   const simulation = createSimulation(bodies, listPulls(graph, rooms))
-  if (!isNew) {
+  if (!isFirstLayout) {
     simulation.alpha(WARM)
   }
 
@@ -98,7 +98,7 @@ function begin(graph: LayoutTask): void {
 
 /** A body from the previous task keeps its position. */
 function findOrCreateBody(fresh: Body): Body {
-  return known.get(fresh.key) ?? fresh
+  return bodiesByKey.get(fresh.key) ?? fresh
 }
 
 /** Places new peers beside the room that they join. */
@@ -106,7 +106,8 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   for (const [index, peer] of peers.entries()) {
     const [first] = graph.rooms[index] ?? []
     const room = first === undefined ? undefined : rooms[first]
-    if (peer.x !== undefined || room?.x === undefined || room.y === undefined) {
+    const isPlaced = peer.x !== undefined
+    if (isPlaced || room?.x === undefined || room.y === undefined) {
       continue
     }
 
@@ -151,6 +152,8 @@ function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull>
     pull.isToRoom ? 0.25 : 0.35 * defaultStrength(pull, index, all),
   )
 
+  // Bodies repel each other, rooms most of all, and must not overlap. A weak pull towards the
+  // origin keeps separate parts of the network in view.
   return forceSimulation(bodies)
     .force('link', link)
     .force(
@@ -168,6 +171,7 @@ function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull>
     .stop()
 }
 
+/** Simulates for half a frame, sends the positions, and continues until the layout has settled. */
 function step(simulation: Simulation<Body, Pull>): void {
   const startedAtMs = performance.now()
   while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {

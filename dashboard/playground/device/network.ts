@@ -22,6 +22,7 @@ const NO_ROUTE: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: []
 
 export class Network {
   onFrame: ((frame: Frame) => void) | undefined
+  /** The two routes. Aborting one ends all the connections that use it. */
   #toEdge = new AbortController()
   #toPeers = new AbortController()
 
@@ -39,13 +40,13 @@ export class Network {
   }
 
   setReach({ edge, peers }: Reach): void {
-    const isRestored =
-      (edge && this.#toEdge.signal.aborted) || (peers && this.#toPeers.signal.aborted)
+    const isEdgeRestored = edge && this.#toEdge.signal.aborted
+    const arePeersRestored = peers && this.#toPeers.signal.aborted
 
     this.#toEdge = switchRoute(this.#toEdge, edge)
     this.#toPeers = switchRoute(this.#toPeers, peers)
 
-    if (isRestored) {
+    if (isEdgeRestored || arePeersRestored) {
       dispatchEvent(new Event('online'))
     }
   }
@@ -86,7 +87,9 @@ function tapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void
       signal.addEventListener('abort', cut)
       this.addEventListener('close', (event) => {
         signal.removeEventListener('abort', cut)
-        if (signal.aborted && event.isTrusted) {
+
+        const isFromBrowser = event.isTrusted
+        if (signal.aborted && isFromBrowser) {
           event.stopImmediatePropagation()
         }
       })

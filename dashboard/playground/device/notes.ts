@@ -84,6 +84,7 @@ export class Notes {
       end: this.#anchor(field.selectionEnd),
     })
 
+    // Replacing a field's value moves its selection, so we save it before each change.
     let selection = anchorSelection()
     const beforeChange = () => {
       selection = anchorSelection()
@@ -113,7 +114,10 @@ export class Notes {
     }
   }
 
-  /** Compares whole code points, because Yjs cannot store half of an emoji. */
+  /**
+   * Finds the one edit that turns the notes into the field's value, and applies it. It compares
+   * whole code points, because Yjs cannot store half of an emoji.
+   */
   #applyInput({ value, selectionEnd }: HTMLTextAreaElement): void {
     const before = [...this.text]
     const after = [...value]
@@ -125,6 +129,7 @@ export class Notes {
       after.pop()
     }
 
+    // With the common end removed, what follows the common beginning is the edit.
     let start = 0
     while (start < before.length && before[start] === after[start]) {
       start++

@@ -25,7 +25,7 @@ export interface ChatMessage {
   readonly author: string
   readonly isOwn: boolean
   readonly text: string
-  /** Undefined until somebody has the message. */
+  /** How the message travelled. Undefined until it has reached a peer or a mailbox. */
   via?: Via
   error?: string
   /** The data URL of the picture that `text` is the hash of, once it has been fetched. */
@@ -144,6 +144,7 @@ export class User {
       .map((peer) => ({ key: peer.connectionId, name: displayName(peer), via: peer.via }))
   }
 
+  /** Shares the position of our mouse pointer, or null when it has left our window. */
   point(position: Point | null): void {
     if (this.room.state !== 'closed') {
       this.room.updatePresence({ pointer: position && { x: position.x, y: position.y } })
@@ -152,7 +153,7 @@ export class User {
 
   /** Resolves to the message once it has either a `via` or an `error`. */
   async say(text: string): Promise<ChatMessage> {
-    const message = this.#add({ author: this.name, isOwn: true, text })
+    const message = this.#addMessage({ author: this.name, isOwn: true, text })
 
     try {
       message.via = await this.#send(text)
@@ -189,6 +190,7 @@ export class User {
     this.#onChange()
   }
 
+  /** Uses the room's chat. If we have a friend whom the room cannot reach, it sends them mail. */
   async #send(text: string): Promise<Via> {
     if (this.#friendId === undefined || this.friend !== undefined) {
       const { via } = await this.room.channel('chat').send(text)
@@ -207,11 +209,11 @@ export class User {
   /** Anyone who knows the room's name can write to it, so messages are not trusted. */
   #receive(author: string, text: unknown, via: Via): void {
     if (typeof text === 'string') {
-      this.#add({ author, isOwn: false, text: sanitize(text, MESSAGE_CHARS_MAX), via })
+      this.#addMessage({ author, isOwn: false, text: sanitize(text, MESSAGE_CHARS_MAX), via })
     }
   }
 
-  #add(content: Omit<ChatMessage, 'key'>): ChatMessage {
+  #addMessage(content: Omit<ChatMessage, 'key'>): ChatMessage {
     const message = { ...content, key: this.#nextKey++ }
     this.messages.push(message)
 

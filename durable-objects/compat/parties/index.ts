@@ -1,6 +1,8 @@
 // Applies the edge's limits to the sockets of an application's `partyserver` classes. The classes
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
+//
+// A party is one object of such a class. Its guard is the `PartySockets` that tracks its sockets.
 
 import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
@@ -76,6 +78,7 @@ class PartySockets extends CompatSockets<never> {
     this.#party = party
   }
 
+  /** Starts to track a socket, and makes its `send` obey the limits. */
   adopt(connection: WebSocket): void {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
@@ -92,6 +95,7 @@ class PartySockets extends CompatSockets<never> {
     void this.closeIfRevoked(connection)
   }
 
+  /** The attachments belong to partyserver, so we save nothing. */
   override save(): void {}
 
   protected override grantOf(socket: WebSocket): Grant | undefined {
@@ -99,6 +103,7 @@ class PartySockets extends CompatSockets<never> {
     return uri ? socketCallerOf(uri).grant : undefined
   }
 
+  /** Returns all sockets, or those whose tag `name` has this value. */
   protected override held(name?: string, value?: string | number): WebSocket[] {
     if (name === undefined) {
       return [...this.#party.getConnections()]
@@ -112,6 +117,7 @@ class PartySockets extends CompatSockets<never> {
     return { ...(uri ? socketCallerOf(uri) : {}), grant: undefined, version: COMPAT_VERSION }
   }
 
+  /** Stands in for the attachment while sockets are restored after hibernation. */
   protected override attachmentOf(socket: WebSocket): unknown {
     return this.isRestored || this.#removed.has(socket) ? null : { activeAtMs: Date.now() }
   }
@@ -124,6 +130,7 @@ class PartySockets extends CompatSockets<never> {
 const guards = new WeakMap<Party, PartySockets>()
 const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
 
+/** Patches a class, so that each of its objects installs a guard before it touches a socket. */
 function guardParty(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
   const getGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
@@ -146,7 +153,8 @@ function guardParty(binding: string, { prototype, socketLimits }: PartyClass): v
   const { fetch } = prototype
   prototype.fetch = async function (request) {
     const guard = getGuard(this)
-    const isRefused = request.headers.has('Upgrade') && !guard.admits(socketCallerOf(request.url))
+    const isUpgrade = request.headers.has('Upgrade')
+    const isRefused = isUpgrade && !guard.admits(socketCallerOf(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
   }
 }
@@ -203,9 +211,8 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
 export const parties: ObjectFeature = {
   name: 'parties',
   configure(classes) {
-    for (const [binding, partyClass] of Object.entries(
-      classes as Readonly<Record<string, PartyClass>>,
-    )) {
+    const classByBinding = classes as Readonly<Record<string, PartyClass>>
+    for (const [binding, partyClass] of Object.entries(classByBinding)) {
       if (typeof partyClass?.prototype?.getConnections !== 'function') {
         throw new TypeError(
           `edge: parties.${binding} must be a class that extends Server of partyserver`,

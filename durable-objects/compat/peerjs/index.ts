@@ -47,12 +47,14 @@ interface Bindings extends SocketSettings, ServiceEnv {
   readonly PEERJS_SHARDS: { getByName(name: string): Shard }
 }
 
+/** A client's use of a PeerJS id. It is saved with the socket. */
 interface Claim {
   readonly id: string
+  /** A hash of the client's token or user. Only the same owner can take the id over. */
   readonly owner: string
   /**
-   * False if the client's storage budget is used up. Such a client can still connect, but its id is
-   * not reserved.
+   * True if the cost of a reservation was charged to the client's storage budget. If that is used
+   * up, the client can still connect, but its id is not reserved.
    */
   readonly isPaid: boolean
 }
@@ -86,7 +88,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    this.#answerHeartbeats()
+    this.#updateAutoResponse()
 
     for (const socket of this.sockets.all.keys()) {
       this.#socketById.set(this.sockets.savedOf(socket)?.id ?? '', socket)
@@ -105,6 +107,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
 
     return this.sockets.accept(upgrade, (socket) => {
+      // The owner has reconnected, and the new socket replaces its old one.
       const previous = this.#socketById.get(id)
       if (previous !== undefined) {
         this.sockets.close(previous, 'superseded')
@@ -118,7 +121,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.sockets.send(socket, PEERJS_OPEN)
-      this.#takeWaiting((signal) => signal.dst === id && this.sockets.send(socket, signal.text))
+
+      // The signals that were queued for this id are delivered now.
+      this.#dequeueExpiredOr(
+        (signal) => signal.dst === id && this.sockets.send(socket, signal.text),
+      )
     })
   }
 
@@ -152,7 +159,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
 
     // Expired signals must not count towards the limits.
-    this.#takeWaiting(() => false)
+    this.#dequeueExpiredOr(() => false)
 
     const isFull =
       this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
@@ -172,7 +179,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   withdraw(src: string, dst: string): boolean {
     const isBetweenThem = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
     const wasWaiting = [...this.#waiting.keys()].some(isBetweenThem)
-    this.#takeWaiting(isBetweenThem)
+    this.#dequeueExpiredOr(isBetweenThem)
 
     return wasWaiting
   }
@@ -203,20 +210,21 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return
     }
 
-    const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
+    const wasClosedByEdge =
+      refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
     const lostRandomId = code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)
-    if (isPaid && (isForced || lostRandomId)) {
+    if (isPaid && (wasClosedByEdge || lostRandomId)) {
       this.#reservations.reserveBriefly(id, owner)
     } else {
       this.#reservations.release(id)
     }
   }
 
-  /** Removes the queued signals that have expired, and any others for which `take` returns true. */
-  #takeWaiting(take: (signal: PeerjsSignal) => boolean): void {
+  /** Removes the queued signals that have expired, and any others that `shouldRemove` selects. */
+  #dequeueExpiredOr(shouldRemove: (signal: PeerjsSignal) => boolean): void {
     const nowMs = Date.now()
     for (const [signal, untilMs] of this.#waiting) {
-      if (nowMs < untilMs && !take(signal)) {
+      if (nowMs < untilMs && !shouldRemove(signal)) {
         continue
       }
 
@@ -225,22 +233,28 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
   }
 
+  /** Passes a signal to its recipient's shard. An offer that does not arrive gets an EXPIRE. */
   async #forward(signal: PeerjsSignal): Promise<void> {
-    const delivery = await this.#callShard(signal.dst, (shard) => shard.deliver(signal), 'dropped')
+    const delivery = await this.#callShard<Delivery>(signal.dst, (shard) => shard.deliver(signal), {
+      ifFailed: 'dropped',
+    })
     if (signal.type !== 'OFFER' || delivery === 'sent') {
       return
     }
 
     const expiry = createExpirySignal(signal)
+
+    // If the offer is not queued, or we cannot track another one, the sender is told at once.
     if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) {
       this.deliver(expiry)
       return
     }
 
     this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
-    this.#answerHeartbeats()
+    this.#updateAutoResponse()
   }
 
+  /** Withdraws overdue offers, and tells their senders, unless they were delivered meanwhile. */
   #expireOffers(): void {
     for (const [expiry, dueAtMs] of this.#expiries) {
       if (Date.now() < dueAtMs) {
@@ -248,12 +262,14 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.#expiries.delete(expiry)
-      this.#answerHeartbeats()
+      this.#updateAutoResponse()
 
-      const withdrawn = this.#callShard(
-        expiry.src,
-        (shard) => shard.withdraw(expiry.dst, expiry.src),
-        true,
+      // An EXPIRE travels in the opposite direction to its offer.
+      const offer = { src: expiry.dst, dst: expiry.src }
+      const withdrawn = this.#callShard<boolean>(
+        offer.dst,
+        (shard) => shard.withdraw(offer.src, offer.dst),
+        { ifFailed: true },
       )
 
       void withdrawn.then((wasWaiting) => {
@@ -268,7 +284,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * The platform answers heartbeats without waking the object, unless an offer is pending. The
    * PeerJS client ignores the heartbeat reply.
    */
-  #answerHeartbeats(): void {
+  #updateAutoResponse(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
     this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)
   }
@@ -277,7 +293,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   async #callShard<Result>(
     id: string,
     call: (shard: Shard) => Promise<Result> | Result,
-    ifFailed: Result,
+    { ifFailed }: { readonly ifFailed: Result },
   ): Promise<Result> {
     try {
       return await this.#shards.call(peerjsShardIndex(id), call)
@@ -287,6 +303,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 }
 
+/** The PeerJS client expects this refusal as a message, so we must open a socket to send it. */
 function idTaken(): Response {
   const { 0: client, 1: socket } = new WebSocketPair()
   socket.accept()

@@ -19,6 +19,7 @@ export class Reservations {
     this.#isConnected = isConnected
   }
 
+  /** Returns whom the id is reserved for, or undefined if it is free. */
   ownerOf(id: string): string | undefined {
     if (Date.now() >= this.#sweepAtMs) {
       this.#sweep()
@@ -48,7 +49,8 @@ export class Reservations {
   #sweep(): void {
     this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
     for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
-      if (untilMs === undefined && !this.#isConnected(id)) {
+      const wasLostInCrash = untilMs === undefined && !this.#isConnected(id)
+      if (wasLostInCrash) {
         this.reserveBriefly(id, owner)
       } else if (untilMs !== undefined && untilMs <= Date.now()) {
         this.release(id)

@@ -2,6 +2,8 @@
 // the swarms whose info hashes map to this object. It writes nothing to storage, because each swarm
 // membership is saved with its socket. After hibernation, the object rebuilds its swarms by
 // querying all tracker objects.
+//
+// A swarm is the set of clients that have announced the same info hash. The objects are shards.
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -58,7 +60,7 @@ export class Tracker extends SocketObject<Bindings> {
     (_, { id, joined }) => {
       this.#socketById.delete(id)
       for (const hash of joined.keys()) {
-        void this.#request(id, { kind: 'leave', hash })
+        void this.#passToSwarmOwner(id, { kind: 'leave', hash })
       }
     },
   )
@@ -69,9 +71,9 @@ export class Tracker extends SocketObject<Bindings> {
     if (this.#socketById.has(to)) {
       this.deliver(to, frame)
     } else {
-      this.#shards
-        .call(Number.parseInt(to, 10), (shard) => shard.deliver(to, frame))
-        ?.catch(ignoreLoss)
+      // A socket's id begins with the index of the shard that holds it.
+      const index = Number.parseInt(to, 10)
+      this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
     }
   }
   #swarms = new Swarms(this.#send)
@@ -104,7 +106,7 @@ export class Tracker extends SocketObject<Bindings> {
       return undefined
     }
 
-    const before = saved.joined.get(fields.info_hash as string)
+    const membershipBefore = saved.joined.get(fields.info_hash as string)
     const request = readTrackerRequest(fields, saved.joined, Date.now(), Math.random)
     if (request === undefined) {
       return undefined
@@ -119,11 +121,12 @@ export class Tracker extends SocketObject<Bindings> {
       return
     }
 
-    if (saved.joined.get(request.hash) !== before) {
+    // Reading the request has updated `saved.joined`, but only if the membership has changed.
+    if (saved.joined.get(request.hash) !== membershipBefore) {
       this.sockets.saveValue(socket, saved)
     }
 
-    return this.#request(saved.id, request)
+    return this.#passToSwarmOwner(saved.id, request)
   }
 
   /** Handles a request for a swarm that this object owns. */
@@ -163,11 +166,12 @@ export class Tracker extends SocketObject<Bindings> {
     return { swarms: this.#swarms.size }
   }
 
-  #request(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
+  #passToSwarmOwner(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
     const owner = this.#shardCount === 1 ? 0 : shardOf(request.hash, this.#shardCount)
     return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(ignoreLoss)
   }
 
+  /** Answers a scrape, which asks for the sizes of swarms, by querying the shards that own them. */
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
     const groups = [...Map.groupBy(hashes, (hash) => shardOf(hash, this.#shardCount))]
     const found = await Promise.all(
@@ -180,6 +184,7 @@ export class Tracker extends SocketObject<Bindings> {
     )
   }
 
+  /** Collects our swarms' members from all shards. Returns a promise only while that is running. */
   #rebuildIfDue(): Promise<void> | undefined {
     if (Date.now() < this.#rebuildAtMs) {
       return this.#rebuilding

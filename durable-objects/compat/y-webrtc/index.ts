@@ -38,7 +38,9 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
-    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength)) {
+    const length = typeof data === 'string' ? data.length : data.byteLength
+    const isWithinLimits = this.sockets.charge(socket, length)
+    if (!isWithinLimits) {
       return
     }
 
@@ -71,11 +73,13 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       return
     }
 
+    // One frame becomes a copy for each subscriber, so the copies have a limit of their own.
     if (!this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)) {
       return
     }
 
-    // The subscriber count must not include clients that have silently disconnected.
+    // The subscriber count must not include clients that have silently disconnected. `isAlive`
+    // closes their sockets, which unsubscribes them.
     const nowMs = Date.now()
     for (const socket of subscribers) {
       this.sockets.isAlive(socket, nowMs)

@@ -1,5 +1,5 @@
-// Decides when an idle document on an open edge is deleted, so that documents created by anonymous
-// users do not accumulate.
+// Decides when an idle document on an open edge is deleted. Such an edge needs no token, so the
+// documents of anonymous users would otherwise accumulate.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
@@ -25,8 +25,10 @@ export class Expiry {
     return expires ? IDLE_DAYS : RETENTION_DAYS_MAX
   }
 
+  /** Makes the document expire, or records another use if the last one was a day ago or more. */
   start(): void {
-    if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) {
+    const usedAtMs = this.#storage.kv.get<number>(USED_AT)
+    if (usedAtMs === undefined || Date.now() - usedAtMs >= DAY_MS) {
       this.#recordUse()
     }
   }
@@ -35,7 +37,7 @@ export class Expiry {
     this.#storage.kv.delete(USED_AT)
   }
 
-  /** Call this when the alarm fires. */
+  /** Call this when the alarm fires. If the document may expire later, it sets the next alarm. */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
     if (usedAtMs === undefined) {

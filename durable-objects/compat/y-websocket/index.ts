@@ -48,7 +48,9 @@ const CLOSE_QUOTA = 4429
  * closes first.
  */
 interface BufferedUpdates {
+  /** Whose storage budget the write is charged to. */
   readonly payer: Payer
+  /** True on an open edge, where idle documents are deleted. */
   readonly expires: boolean
   readonly updates: Uint8Array[]
   /**
@@ -77,6 +79,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     'Y_WEBSOCKET_ROOMS',
     Y_WEBSOCKET_LIMITS,
     (socket, clocks) => {
+      // A socket has closed, perhaps during hibernation. We tell the others that its clients left.
       this.#awareness.restore(socket, clocks)
       const removals = this.#awareness.leave(socket)
       if (removals.length > 0) {
@@ -94,9 +97,10 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
-      // Only sockets on a closed edge have an expiry time. Opening an empty document must not write
-      // anything.
-      if (this.sockets.tagsOf(socket).untilMs !== undefined) {
+      // Documents expire only on an open edge, which needs no token. Only sockets on a closed edge
+      // have an `untilMs`. Opening an empty document must not write anything.
+      const isEdgeClosed = this.sockets.tagsOf(socket).untilMs !== undefined
+      if (isEdgeClosed) {
         this.#expiry.cancel()
       } else if (!this.#document.isEmpty) {
         this.#expiry.start()
@@ -105,6 +109,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
       this.#requestDifference(socket)
       this.#sendAwareness(socket)
 
+      // Hibernation loses the awareness states, so their owners must send them again.
       for (const other of this.#awareness.socketsToQuery()) {
         this.sockets.send(other, AWARENESS_QUERY)
       }
@@ -170,7 +175,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     this.#waiting.set(socket, waiting)
     this.#waitingBytes += update.length
 
-    if (this.#pause === null || this.#waitingBytes > WAITING_BYTES_MAX) {
+    const mayWriteNow = this.#pause === null
+    if (mayWriteNow || this.#waitingBytes > WAITING_BYTES_MAX) {
       this.#writeWaiting()
     }
   }
@@ -203,6 +209,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     })
   }
 
+  /** Stores one socket's updates and broadcasts what was new, or else closes that socket. */
   async #write(
     socket: WebSocket,
     { payer, expires, updates, hasLiveUpdate }: BufferedUpdates,
@@ -236,6 +243,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
   }
 
+  /** Awareness is the short-lived state of each Yjs client, such as its name and cursor. */
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
     const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
@@ -256,6 +264,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
   }
 
+  /** Sends our state vector, which the client answers with the edits that we lack. */
   #requestDifference(socket: WebSocket): void {
     this.#answer(socket, syncFrame('state-vector', this.#document.stateVector()))
   }

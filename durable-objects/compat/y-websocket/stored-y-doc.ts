@@ -1,6 +1,6 @@
 // A Yjs document that charges each change to the storage budget and stores it before returning it.
 // The document is loaded on first use, so awareness traffic can wake an object without causing
-// database reads.
+// database reads. An update's "weight" is the memory that it will take once it is applied.
 
 import {
   applyUpdate,
@@ -74,15 +74,17 @@ export class StoredYDoc {
   ): Promise<Applied | 'malformed' | 'too-large'> {
     // This check catches most malformed and oversized updates before they are applied, which avoids
     // reloading the document.
-    const incoming = updates.reduce(
-      (sum, update) => sum + (estimateWeight(update) ?? Number.NaN),
-      0,
-    )
-    if (Number.isNaN(incoming)) {
-      return 'malformed'
+    let incomingWeight = 0
+    for (const update of updates) {
+      const updateWeight = estimateWeight(update)
+      if (updateWeight === undefined) {
+        return 'malformed'
+      }
+
+      incomingWeight += updateWeight
     }
 
-    if (incoming > DOCUMENT_WEIGHT_MAX) {
+    if (incomingWeight > DOCUMENT_WEIGHT_MAX) {
       return 'too-large'
     }
 
@@ -104,6 +106,8 @@ export class StoredYDoc {
 
     weight += estimateWeight(change) ?? 0
 
+    // Compaction replaces the log with one snapshot, which no longer has the deleted content. Only
+    // then do we know whether the document is really too large.
     const shouldCompact = weight > DOCUMENT_WEIGHT_MAX || log.updates >= UPDATES_MAX
     if (shouldCompact) {
       const snapshot = encodeStateAsUpdate(doc)
@@ -128,7 +132,9 @@ export class StoredYDoc {
       const doc = new Doc()
       let weight = 0
       const log = new UpdateLog(this.#storage, (update) => {
-        weight += estimateWeight(update, weight === 0) ?? 0
+        // The first update is either a snapshot or the edit that began the document.
+        const isSnapshot = weight === 0
+        weight += estimateWeight(update, isSnapshot) ?? 0
         applyUpdate(doc, update)
       })
       this.#loaded = { doc, log, weight }
@@ -138,6 +144,7 @@ export class StoredYDoc {
   }
 }
 
+/** Applies the updates to the document, and returns what they changed. */
 function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
   let change: Uint8Array | undefined
   const collect = (next: Uint8Array) => {
@@ -146,16 +153,13 @@ function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
   doc.on('update', collect)
 
   // One transaction merges consecutive keystrokes into one struct.
-  transact(
-    doc,
-    () => {
-      for (const update of updates) {
-        applyUpdate(doc, update)
-      }
-    },
-    null,
-    false,
-  )
+  const applyAll = () => {
+    for (const update of updates) {
+      applyUpdate(doc, update)
+    }
+  }
+  const isLocal = false
+  transact(doc, applyAll, null, isLocal)
 
   doc.off('update', collect)
   const hasGap = doc.store.pendingStructs !== null || doc.store.pendingDs !== null

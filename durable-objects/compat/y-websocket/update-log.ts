@@ -18,6 +18,7 @@ const MERGED_ROW_BYTES_MAX = 4 * KIB
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
+  /** How many updates the log holds. */
   updates = 0
   /**
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
@@ -41,11 +42,12 @@ export class UpdateLog {
 
       update.set(part, start)
 
-      if (start + part.byteLength < total) {
+      const hasMoreParts = start + part.byteLength < total
+      if (hasMoreParts) {
         continue
       }
 
-      this.#noteAdded(id, update)
+      this.#recordAppended(id, update)
       onUpdate(update)
     }
   }
@@ -100,10 +102,10 @@ export class UpdateLog {
         .get().id
     }
 
-    this.#noteAdded(id, update)
+    this.#recordAppended(id, update)
   }
 
-  #noteAdded(id: number, update: Uint8Array): void {
+  #recordAppended(id: number, update: Uint8Array): void {
     const isMergeable = this.updates > 0 && update.length < MERGED_ROW_BYTES_MAX
     this.#last = isMergeable ? { id, update } : undefined
     this.updates++

@@ -9,6 +9,7 @@ import { parseUpdateMetaV2, UpdateDecoderV1 } from 'yjs'
 const WEIGHT = {
   /** Text exists as a string, and in several buffers while it is received, stored and sent. */
   byte: 5,
+  /** A struct is Yjs's unit of content: one insertion, or one piece of it after a split. */
   struct: 300,
   type: 500,
   subdocument: 3_000,
@@ -43,6 +44,8 @@ export function estimateWeight(update: Uint8Array, isSnapshot = false): number |
     )
 
     const [weigher] = instances as [Weigher]
+
+    // Deleting a range can split a struct at both of its ends.
     const rangeWeight = isSnapshot ? WEIGHT.scalar : 2 * WEIGHT.struct
     return update.length * WEIGHT.byte + weigher.weight + weigher.countDeletedRanges() * rangeWeight
   } catch {
@@ -56,6 +59,7 @@ export function estimateWeight(update: Uint8Array, isSnapshot = false): number |
  */
 class Weigher extends UpdateDecoderV1 {
   weight = 0
+  /** The kind of content of the struct that is being read. */
   #content = 0
 
   override readClient(): number {
@@ -100,6 +104,7 @@ class Weigher extends UpdateDecoderV1 {
     return this.#content === CONTENT.json ? `${this.readJSON()}` : super.readString()
   }
 
+  /** Estimates the values in JSON text from its punctuation, without parsing it. */
   override readJSON(): null {
     this.weight += WEIGHT.scalar
 
@@ -110,6 +115,7 @@ class Weigher extends UpdateDecoderV1 {
     return null
   }
 
+  /** Skips one value in lib0's binary encoding, and weighs everything inside it. */
   override readAny(): object {
     const { restDecoder } = this
     const tag = restDecoder.arr[restDecoder.pos]
@@ -137,7 +143,7 @@ class Weigher extends UpdateDecoderV1 {
   countDeletedRanges(): number {
     let ranges = 0
     for (let clients = this.readLen(); clients > 0; clients--) {
-      this.readLen()
+      this.readLen() // The client's id.
       for (let remaining = this.readLen(); remaining > 0; remaining--) {
         this.readDsClock()
         this.readDsLen()

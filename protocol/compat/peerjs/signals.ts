@@ -41,6 +41,7 @@ export const PEERJS_OWNER_HEADER = 'X-Waypost-Peerjs-Owner'
 
 const CLIENT_TYPES = ['OFFER', 'ANSWER', 'CANDIDATE', 'LEAVE'] as const
 
+/** A signaling message between two PeerJS ids, from `src` to `dst`. */
 export interface PeerjsSignal {
   readonly type: (typeof CLIENT_TYPES)[number] | 'EXPIRE'
   readonly src: string
@@ -83,7 +84,8 @@ export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal 
   const { dst, payload } = fields
   const type = CLIENT_TYPES.find((known) => known === fields.type)
 
-  // An offer to an invalid id expires in the same way as an offer to an offline peer.
+  // We check only the length of `dst`. An offer to an invalid id then expires like one to an
+  // offline peer.
   if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX) {
     return undefined
   }

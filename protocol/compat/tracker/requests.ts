@@ -1,6 +1,10 @@
 // Parses the frames of WebTorrent tracker clients. The object that holds a socket stores that
 // socket's swarm memberships, and turns each frame into a request for the object that holds the
 // swarm.
+//
+// A swarm is the set of clients with the same info hash. A client joins with an "announce", which
+// carries WebRTC offers for other members, and repeats it regularly. Its first few announces come
+// at shorter intervals, and are called its warm-up. A "scrape" asks only for the sizes of swarms.
 
 import { type JsonFields, jsonFields } from '../../core/base/json.ts'
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
@@ -38,9 +42,11 @@ export type SwarmRequest = { readonly hash: string } & (
       readonly kind: 'announce'
       readonly membership: Membership
       readonly offers: readonly string[]
+      /** Selects the first of the other members that gets an offer. */
       readonly cursor: number
     }
   | { readonly kind: 'answer'; readonly toPeerId: string; readonly answer: string }
+  /** `stop` comes from the client, and gets a reply. `leave` means that its socket has closed. */
   | { readonly kind: 'stop' | 'leave' }
 )
 
@@ -76,6 +82,8 @@ export function readTrackerRequest(
   }
 
   const known = joined.get(hash)
+
+  // An answer to an offer also has the action `announce`. Only members may send one.
   if (fields.answer !== undefined) {
     return known === undefined ? undefined : readAnswer(hash, known.peerId, fields)
   }
@@ -91,12 +99,14 @@ export function readTrackerRequest(
 
   const offers = readOffers(hash, peerId, fields)
   const isSeeder = fields.left === 0 || fields.event === 'completed'
-  const start = randomU32(random) >>> 4
+
+  // A new member, and each announce after the warm-up, starts its offers at a random member.
+  const randomCursor = randomU32(random) >>> 4
 
   // Most announces change nothing, and so need not be saved.
   const isUnchanged = known?.peerId === peerId && known.isSeeder === isSeeder
   if (isUnchanged && known.announces >= TRACKER_WARM_UP.announces) {
-    return { kind: 'announce', hash, membership: known, offers, cursor: start }
+    return { kind: 'announce', hash, membership: known, offers, cursor: randomCursor }
   }
 
   const membership = {
@@ -104,7 +114,7 @@ export function readTrackerRequest(
     sinceMs: known?.peerId === peerId ? known.sinceMs : nowMs,
     isSeeder,
     announces: (known?.announces ?? 0) + 1,
-    cursor: (known?.cursor ?? start) + offers.length,
+    cursor: (known?.cursor ?? randomCursor) + offers.length,
   }
 
   joined.set(hash, membership)

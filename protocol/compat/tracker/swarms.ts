@@ -1,5 +1,8 @@
 // The swarms that one tracker object holds. This class counts their members and chooses who
 // receives each offer and answer. A member's socket may be in another object.
+//
+// A swarm is the set of WebTorrent clients that have announced the same info hash. A seeder is a
+// member that has the complete torrent.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
@@ -68,6 +71,7 @@ export class Swarms {
     }
   }
 
+  /** Adds or updates the member, replies with the swarm's size, and passes its offers on. */
   #announce(from: SocketId, request: Extract<SwarmRequest, { kind: 'announce' }>): void {
     const { hash, membership, offers, cursor } = request
     const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
@@ -114,6 +118,8 @@ class Swarm {
 
   set(socket: SocketId, membership: Membership): void {
     const known = this.#members[this.#indexOf(socket)]
+
+    // A socket that keeps its peer id is updated in place. Otherwise, both indexes must change.
     if (known?.socket === socket && known.membership.peerId === membership.peerId) {
       if (known.membership.isSeeder) {
         this.seeders--

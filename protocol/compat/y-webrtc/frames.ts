@@ -36,7 +36,9 @@ export function parseTopicFrame(text: string): TopicFrame | undefined {
     // `stringify` can throw on deeply nested data, so we encode the data here, inside the `try`
     // block.
     if (type === 'publish' && typeof topic === 'string') {
-      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX) {
+      // Receivers copy `from` into their replies, which a long one could push over the size limit.
+      const senderJson = JSON.stringify(jsonFields(data).from ?? null)
+      if (senderJson.length > ECHOED_ID_LENGTH_MAX) {
         return undefined
       }
 

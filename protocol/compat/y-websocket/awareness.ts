@@ -1,6 +1,9 @@
 // The awareness states of a room. Clients also echo the states of other clients, so each state is
 // attributed to the socket that first sent its newest clock value. Clocks survive hibernation, but
 // states do not.
+//
+// In Yjs, awareness is a client's short-lived state, such as its name and cursor. Its clock counts
+// the changes to that state. A socket can speak for several clients, such as a browser's tabs.
 
 import type { AwarenessEntry } from './frames.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'
@@ -15,15 +18,18 @@ export interface AwarenessClock {
 
 interface AwarenessRow<Socket> extends AwarenessClock {
   readonly socket: Socket
+  /** Absent after hibernation, until the socket sends the state again. */
   readonly received?: { readonly state: string; readonly atMs: number }
 }
 
 export class AwarenessTable<Socket> {
   readonly #rows = new Map<number, AwarenessRow<Socket>>()
 
+  /** Takes the clocks that were saved with a socket. If two have a client, the newer clock wins. */
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
     for (const { client, clock } of clocks) {
-      if (clock > (this.#rows.get(client)?.clock ?? -1)) {
+      const row = this.#rows.get(client)
+      if (row === undefined || clock > row.clock) {
         this.#rows.set(client, { client, clock, socket })
       }
     }
@@ -52,6 +58,8 @@ export class AwarenessTable<Socket> {
     }
 
     const isOwner = row?.socket === socket
+
+    // A null state means that the client has left, which only its own socket may say.
     if (state === null) {
       return isOwner && this.#rows.delete(client)
     }

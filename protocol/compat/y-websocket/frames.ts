@@ -33,6 +33,7 @@ export interface AwarenessEntry {
 export type YjsFrame =
   | { readonly kind: SyncKind; readonly bytes: Uint8Array }
   | { readonly kind: 'awareness'; readonly entries: readonly AwarenessEntry[] }
+  /** Asks for all awareness states. */
   | { readonly kind: 'query' }
   | { readonly kind: 'unknown' }
 
@@ -93,7 +94,8 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
 
     // We parse the state to validate it, because invalid JSON would cause an exception in every
     // client that receives it.
-    if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX) {
+    const isWithinLimits = length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX
+    if (isWithinLimits) {
       entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
     }
   }

@@ -99,6 +99,7 @@ async function passToParty(
   return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
 }
 
+/** Returns the request for the object, with the caller's details as the edge has verified them. */
 function partyRequest(
   original: Request,
   server: string,

@@ -59,6 +59,7 @@ export const peerjs: EdgeFeature = {
   },
 }
 
+/** PeerJS clients send an API key, which we use as the name of the network. */
 function networkFromKey(c: EdgeContext): string {
   const key = c.req.query('key') ?? PEERJS_DEFAULT_KEY
   return key === PEERJS_DEFAULT_KEY ? DEFAULT_NETWORK : key
