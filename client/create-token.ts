@@ -57,8 +57,10 @@ export async function createToken(secret: string, access: Access): Promise<strin
     jti: crypto.randomUUID(),
   }
 
-  const signed = [header, payload].map((part) => base64url(utf8(JSON.stringify(part)))).join('.')
-  const token = `${signed}.${await hmac(secret, signed)}`
+  const signingInput = [header, payload]
+    .map((part) => base64url(utf8(JSON.stringify(part))))
+    .join('.')
+  const token = `${signingInput}.${await hmac(secret, signingInput)}`
   if (token.length <= TOKEN_LENGTH_MAX) {
     return token
   }

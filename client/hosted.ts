@@ -11,7 +11,7 @@ import type { Device } from './core/identity/encrypted-storage.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
 import { loadFeatures } from './load-features.ts'
-import { createClient, started } from './start-client.ts'
+import { createClient, finishStartup } from './start-client.ts'
 
 export {
   attempt,
@@ -58,7 +58,7 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const edges = new Edges([edge], { ...parts, fetch, sockets })
   const features = await loadFeatures(options.features, true)
   const client = createClient({ ...parts, edges }, features)
-  await started(client)
+  await finishStartup(client)
 
   return client.api
 }

@@ -56,7 +56,7 @@ export type {
 export { failover } from './failover.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
-const load = async () => (await loadIdentities()).identitiesIn()
+const openIdentities = async () => (await loadIdentities()).identitiesIn()
 
 /**
  * The persistent identities on this device. An identity is created the first time its name is
@@ -66,8 +66,8 @@ const load = async () => (await loadIdentities()).identitiesIn()
  * const names = (await identities.list()).map(({ name }) => name)
  */
 export const identities: Identities = {
-  list: async () => (await load()).list(),
-  export: async (...args) => (await load()).export(...args),
-  import: async (...args) => (await load()).import(...args),
-  forget: async (name) => (await load()).forget(name),
+  list: async () => (await openIdentities()).list(),
+  export: async (...args) => (await openIdentities()).export(...args),
+  import: async (...args) => (await openIdentities()).import(...args),
+  forget: async (name) => (await openIdentities()).forget(name),
 }

@@ -1,5 +1,8 @@
 // `connect()` with the option `auth`. It opens the identity of the user whom the application's
 // login handler names. Without an answer, it opens that of the last user.
+//
+// The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
+// the user's id, a token for the edge, and the id of the user's identity if there is one yet.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
@@ -29,20 +32,20 @@ const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
 type LoginOptions = ConnectOptions & { readonly directory?: string }
 
 export async function connectWithLogin(
-  { auth: authOption, secret, directory, ...options }: LoginOptions,
+  loginOptions: LoginOptions,
   sentRequest: FirstRequest | undefined,
   open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
 ): Promise<WaypostClient> {
-  const auth = authOption as Auth
-  const given = { auth, secret, ...options } as ConnectOptions
-  checkLoginOptions(given)
+  const { auth, secret, directory, ...options } = loginOptions as LoginOptions & { auth: Auth }
+  const givenOptions = { auth, secret, ...options } as ConnectOptions
+  checkLoginOptions(givenOptions)
 
   // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
-  const request = sentRequest ?? sendFirstRequest(auth, given, await lastUser.get())
+  const request = sentRequest ?? sendFirstRequest(auth, givenOptions, await lastUser.get())
   const { session, firstGrant } = await logIn(auth, lastUser, request, options.signal)
   if (secret !== undefined && firstGrant !== undefined) {
-    checkOwnSecret(firstGrant)
+    checkServerHasNoSecret(firstGrant)
   }
 
   session.hasServerSecret = secret === undefined
@@ -63,12 +66,13 @@ export async function connectWithLogin(
   if (secret !== undefined) {
     identitySecret = async () => {
       const grant = session.grant ?? (await session.request({ action: 'connect' }))
-      checkOwnSecret(grant)
+      checkServerHasNoSecret(grant)
       return secret({ userId, isNew: isReplacing || grant.id === undefined })
     }
   }
 
-  // The user may have replaced the identity on another device since this one was last here.
+  // Derive the stored identity again if we are replacing it, or if the server knows another id. The
+  // user may have replaced it on another device since this one was last here.
   if (isReplacing || firstGrant?.id !== undefined) {
     await markOutdated({ name, directory, unlessId: isReplacing ? undefined : firstGrant?.id })
   }
@@ -100,8 +104,11 @@ export async function connectWithLogin(
   return client
 }
 
-/** The server would enrol users before their first login with keys that their pages never get. */
-function checkOwnSecret({ issuesSecrets }: LoginGrant): void {
+/**
+ * Called if the page passes its own `secret`. A server that also issues secrets would enrol users
+ * before their first login with keys that their pages never get.
+ */
+function checkServerHasNoSecret({ issuesSecrets }: LoginGrant): void {
   if (issuesSecrets) {
     const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
     throw new WaypostError('identity-locked', problem, {
@@ -120,7 +127,10 @@ function conflictError({ hasServerSecret }: LoginSession): WaypostError {
   })
 }
 
-/** A login that has already ended cannot end the others, so its 401 does not count as success. */
+/**
+ * Asks the handler to end all logins of the user. A login that has already ended cannot end the
+ * others, so its 401 does not count as success.
+ */
 export async function endAllLogins(auth: Auth): Promise<void> {
   checkAuth(auth)
 
@@ -142,7 +152,7 @@ function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): v
   }
 }
 
-/** `firstGrant` is undefined after an offline start. */
+/** Waits for the handler's first answer. `firstGrant` is undefined after an offline start. */
 async function logIn(
   auth: Auth,
   lastUser: LastUser,
@@ -151,11 +161,14 @@ async function logIn(
 ): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
   try {
     const answer = await answerTo(request)
-    if (typeof answer === 'string' || answer.userId !== lastUserId) {
+
+    // Instead of a grant, the answer can be a word that means that nobody is logged in.
+    const isSignedOut = typeof answer === 'string'
+    if (isSignedOut || answer.userId !== lastUserId) {
       lastUser.forget(lastUserId)
     }
 
-    if (typeof answer === 'string') {
+    if (isSignedOut) {
       throw signedOutError()
     }
 
@@ -169,6 +182,7 @@ async function logIn(
       throw error
     }
 
+    // The handler is unreachable, so we start offline as this device's last user.
     return { session: new LoginSession(auth, lastUserId) }
   }
 }

@@ -58,14 +58,25 @@ export {
   useValue,
 } from './react/index.ts'
 
-/** The clients that have closed, with the reason. */
-const closed = new WeakMap<Waypost, WaypostError | undefined>()
+// ---- the client ---------------------------------------------------------------------------------
 
-const CLIENTS: HandleKind<true, string | readonly string[], ConnectOptions, Waypost, unknown> = {
+/** The clients that have closed, with the reason. */
+const closedClients = new WeakMap<Waypost, WaypostError | undefined>()
+
+/** `useHandle` opens nothing without a parent, but a client needs none. */
+const NO_PARENT = true
+
+const CLIENTS: HandleKind<
+  typeof NO_PARENT,
+  string | readonly string[],
+  ConnectOptions,
+  Waypost,
+  unknown
+> = {
   open(_, edge, options) {
     const connecting = connect(edge, options)
     connecting.then(
-      (waypost) => waypost.on('close', (error) => closed.set(waypost, error)),
+      (waypost) => waypost.on('close', (error) => closedClients.set(waypost, error)),
       () => {}, // The hook reports the error.
     )
 
@@ -74,8 +85,8 @@ const CLIENTS: HandleKind<true, string | readonly string[], ConnectOptions, Wayp
   showsOpening: true,
   watch: (waypost, changed) => [waypost.on('close', changed), waypost.on('status', changed)],
   read: (waypost) =>
-    closed.has(waypost)
-      ? { state: 'closed', error: closed.get(waypost) }
+    closedClients.has(waypost)
+      ? { state: 'closed', error: closedClients.get(waypost) }
       : { state: 'connected', error: waypost.status().error },
 }
 
@@ -112,7 +123,7 @@ export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, ClientStatus] {
-  const [waypost, { opening, ...handleStatus }] = useHandle(CLIENTS, true, edge, options)
+  const [waypost, { opening, ...handleStatus }] = useHandle(CLIENTS, NO_PARENT, edge, options)
   const status = useReconnection(handleStatus)
   const lastClient = useLastClient(waypost)
   const connecting = handleStatus.state === 'closed' ? undefined : (opening as Connecting)
@@ -124,11 +135,13 @@ export function useWaypost(
       return client.signOut(signOutOptions)
     }
 
+    // No client is open, so all that we can do is delete the stored identity.
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
     if (name === undefined) {
       throw new WaypostError('closed', 'there is no open client or identity to sign out')
     }
 
+    // If the identity is already gone, there is nothing left to sign out.
     if (status.state === 'closed') {
       const stored = await identities.list()
       if (!stored.some((identity) => identity.name === name)) {
@@ -149,6 +162,8 @@ export function useWaypost(
   return [waypost, { ...status, connecting, signOut }]
 }
 
+// ---- documents and mail histories ---------------------------------------------------------------
+
 const loadDocuments = () => loadCode(() => import('./documents/index.ts'))
 
 /** The status and members of a document, which `useDocument` returns beside it. */
@@ -159,21 +174,23 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
 type JoinedRoom = Pick<Room, 'name' | 'state'>
 type DocumentName = string | { readonly room: string }
 
-/** The name is `true` if the parent is a room, which has only one document. */
+/** Takes the place of the name if the parent is a room, which has only one document. */
+const ROOM_DOCUMENT = true
+
 async function loadAndOpenDocument(
   parent: Waypost | JoinedRoom | Promise<Waypost | JoinedRoom>,
-  name: DocumentName | true,
+  name: DocumentName | typeof ROOM_DOCUMENT,
   options: DocumentOptions,
 ): Promise<SharedDocument> {
   const { openDocument } = await loadDocuments()
-  return name === true
+  return name === ROOM_DOCUMENT
     ? openDocument((await parent) as JoinedRoom, options)
     : openDocument(parent as Waypost | Promise<Waypost>, name, options)
 }
 
 const DOCUMENTS: HandleKind<
   Waypost | JoinedRoom,
-  DocumentName | true,
+  DocumentName | typeof ROOM_DOCUMENT,
   DocumentOptions,
   SharedDocument,
   DocumentDetails
@@ -229,7 +246,7 @@ export function useDocument(
   // The parent may still be a promise, so the other arguments tell the two forms apart.
   const hasOnlyOptions = typeof second === 'object' && second !== null && !('room' in second)
   const isForRoom = rest.length === 0 || hasOnlyOptions
-  const name = isForRoom ? true : (second as DocumentName | null | undefined)
+  const name = isForRoom ? ROOM_DOCUMENT : (second as DocumentName | null | undefined)
   const options = isForRoom ? (second as DocumentOptions | undefined) : third
 
   return useHandle(DOCUMENTS, parent, name, options)
@@ -295,6 +312,7 @@ const followDocuments: FollowList<Waypost, ListedDocument> = async (waypost, sho
   const { watchDocuments } = await loadDocuments()
   signal.throwIfAborted()
 
+  // The watch runs until it fails or the signal is aborted. `useList` retries a temporary failure.
   const failed = Promise.withResolvers<never>()
   const stop = watchDocuments(waypost, (list, error) => (error ? failed.reject(error) : show(list)))
   await orAborted(failed.promise, signal).finally(stop)
@@ -313,6 +331,8 @@ export function useDocuments(
   return useList(waypost, followDocuments)
 }
 
+// ---- devices ------------------------------------------------------------------------------------
+
 /**
  * The edge does not announce changes to a user's devices, so a visible page reloads the list at
  * this interval.
@@ -323,6 +343,7 @@ const followDevices: FollowList<Waypost, Device> = async (waypost, show, signal)
   const { listDevices } = await loadCode(() => import('./users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
+    // Wait for one interval, and for further ones while the page is hidden.
     do {
       await sleep(DEVICES_REFRESH_MS, signal)
     } while (globalThis.document?.hidden)
@@ -341,6 +362,8 @@ export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | unde
   const [isOnline] = useStatus(waypost, ({ online }) => online)
   return useList(waypost, followDevices, isOnline)
 }
+
+// ---- topics -------------------------------------------------------------------------------------
 
 const TOPICS: HandleKind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
   async open(waypost, name, options) {

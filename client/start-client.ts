@@ -1,4 +1,5 @@
-// Creates a client from its parts and its features. This is where the core's chunk begins.
+// Creates a client from its parts and its features. A page's first script (connect.ts) downloads
+// this module, and with it the whole core.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
@@ -28,13 +29,15 @@ export interface Handover {
 export async function startClient(
   { parts, urls, firstEdge }: Handover,
   features: LoadedFeatures,
-  { iceServers: chosenServers, debug, signal }: ConnectOptions,
+  options: ConnectOptions,
 ): Promise<WaypostClient> {
+  const { debug, signal } = options
   if (urls.length > 1 && !features.names.includes('failover')) {
     throw missingFeatureError('connect: a list of edges', 'failover')
   }
 
-  const iceServers = chosenServers && (await loadWebRtc()).checkedIceServers(chosenServers)
+  const iceServers =
+    options.iceServers && (await loadWebRtc()).checkedIceServers(options.iceServers)
   signal?.throwIfAborted()
 
   const edges = new Edges(urls, parts, firstEdge)
@@ -47,7 +50,7 @@ export async function startClient(
   }
 
   if (parts.isPersistent) {
-    await started(client, signal)
+    await finishStartup(client, signal)
   }
 
   return client
@@ -88,6 +91,7 @@ function startBackgroundWork(client: WaypostClient): void {
   })
 }
 
+/** Blocks the peers that this identity has blocked in earlier sessions. */
 async function restoreBlocked(client: WaypostClient): Promise<void> {
   const entries = await client.parts.storage?.list(BLOCKED)
   for (const [key] of entries ?? []) {
@@ -99,10 +103,11 @@ async function restoreBlocked(client: WaypostClient): Promise<void> {
  * Resolves when a client with a persistent identity may be handed to the application. Closes the
  * client if that fails.
  */
-export async function started(
+export async function finishStartup(
   client: WaypostClient,
   signal = new AbortController().signal,
 ): Promise<void> {
+  // The identity can end at any time, for example when another tab signs out.
   void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
 
   try {

@@ -33,6 +33,7 @@ export interface ClientOptions {
   readonly tokens?: TokenProvider | undefined
   /** Set if the application has passed `auth` to `connect()`. */
   readonly login?: Login | undefined
+  /** The joins that `connect()` began while the core was still downloading. */
   readonly earlyJoins?: EarlyJoins
   readonly replace?: ConnectOptions['replace']
   /** Connects another client with the same edges and options, apart from these changes. */
@@ -55,11 +56,13 @@ export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOption
   readonly isPersistent: boolean
 }
 
-/** What the first script opens. The core adds the edges. */
+/** What a page's first script (connect.ts) opens. The core, which loads later, adds the edges. */
 export interface FirstParts extends Omit<ClientParts, 'edges'> {
+  /** Replaces the global WebSocket in Node. */
   readonly sockets: EdgeSockets | undefined
 }
 
+/** Opens the chosen persistent identity, or creates an ephemeral one if there is no choice. */
 export async function openParts(
   choice: IdentityChoice | undefined,
   options: ClientOptions,
@@ -72,7 +75,8 @@ export async function openParts(
   const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
 
   const { process } = globalThis as { process?: { getBuiltinModule?: unknown } }
-  const sockets = process?.getBuiltinModule ? await loadNodeSockets() : undefined
+  const hasNodeModules = Boolean(process?.getBuiltinModule)
+  const sockets = hasNodeModules ? await loadNodeSockets() : undefined
 
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)

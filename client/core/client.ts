@@ -2,12 +2,14 @@
 // the channels outside rooms, and routes each incoming message to a room, a channel or a feature.
 //
 // Applications see only `api`. Features reach the client through their host (host/feature-host.ts).
+//
+// A *link* is the connection to one *endpoint* of a peer, such as a browser tab. It is *visible*
+// once the application shares a room with that endpoint. Until then, only features use it.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { VERSION } from '../../protocol/core/base/version.ts'
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
@@ -27,7 +29,6 @@ import type {
   MailOptions,
   Room,
   SignOutOptions,
-  Status,
   To,
   Via,
   Waypost,
@@ -39,13 +40,7 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import {
-  addressOf,
-  belongsTo,
-  type ClientReport,
-  type Endpoint,
-  type LinkStatus,
-} from './base/types.ts'
+import { addressOf, belongsTo, type Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
@@ -67,6 +62,7 @@ import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room
 import { block } from './room/blocked-peers.ts'
 import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
 import { RoomView } from './room/room-view.ts'
+import { buildStatus } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 /** The core imports no feature, so `connect()` supplies this. */
@@ -100,6 +96,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
   /** All rooms that have not ended, including those that we are leaving. */
   readonly allRooms = new Set<ActiveRoom>()
   readonly drops = new DropCounts()
+  /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until either side opens the first stream. */
   streams: Streams | undefined
@@ -115,7 +112,9 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
+  /** Numbers our presence updates and unreliable frames, across all rooms and joins. */
   updateCounter = 0
+  /** The application's side of each room that it has joined, by name. */
   readonly views = new Map<string, RoomView>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
@@ -209,6 +208,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     }
   }
 
+  /** Checks that a member's key belongs to the user that the edge has named for it. */
   checkUser(room: RoomConnection, member: KnownMember): void {
     // With an `authorize` hook, an edge names users even to a client that has no token.
     if (member.access?.userId !== undefined) {
@@ -255,6 +255,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
       earlyJoin?.abandon()
     }
 
+    // The edge has already seen the credentials of an early join, so we must keep them.
     const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
     const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
     const room = this.rooms.get(name) ?? this.makeRoom(name, { credentials, password, earlyJoin })
@@ -262,6 +263,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
       throw wrongPasswordError(name)
     }
 
+    // Joining a room again returns another handle to the same view.
     existingView?.updatePresence(presence)
     const view = existingView ?? new RoomView(room, this, presence)
     this.views.set(name, view)
@@ -279,6 +281,9 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     return handle
   }
 
+  /**
+   * Creates a room without starting to join it. It replaces one of that name that we are leaving.
+   */
   makeRoom(name: string, options?: ActiveRoomOptions): ActiveRoom {
     for (const earlier of this.#leaving.keys()) {
       if (earlier.name === name) {
@@ -322,6 +327,9 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
   // ---- receiving --------------------------------------------------------------------------------
 
+  /**
+   * Receives a message from a link, and routes it to a feature, a room or a channel of the client.
+   */
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     // Unreliable messages from features also arrive here.
     if (bytes[0] === SERVICE_FEATURE) {
@@ -333,7 +341,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
       return
     }
 
-    if (message.room !== '') {
+    const isForRoom = message.room !== ''
+    if (isForRoom) {
       return this.#receiveForRoom(message)
     }
 
@@ -349,6 +358,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: sender })
 
+    // The feature `mail` inspects messages and requests first. Replies go straight to the channels.
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !hasContent(message)) {
       deliver(handling)
@@ -393,6 +403,10 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     return message
   }
 
+  /**
+   * Receives traffic that is not a channel's message: data of streams, a message for a feature, or
+   * one about a room's key. Calling `consumed` lets the sender send more.
+   */
   receiveService(
     from: PeerLink,
     lane: 'streams' | 'service',
@@ -405,6 +419,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
         streams.receive(from, bytes)
       }, consumed)
     } else if (bytes[0] === SERVICE_FEATURE) {
+      // Without the feature `mail`, tell a peer that sends us mail that we do not take it.
       if (this.features?.extensions.messageRouter === undefined) {
         declineMail(from, bytes).catch(this.parts.failures.reporter('declining mail'))
       }
@@ -424,7 +439,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     }
 
     // While we leave a room, its members may still need the key of our last messages.
-    const view = [...this.allRooms].findLast((active) => active.view && active.name === room)?.view
+    const newest = [...this.allRooms].findLast((active) => active.view && active.name === room)
+    const view = newest?.view
     if (view === undefined) {
       return this.dropped('wrong-room')
     }
@@ -453,6 +469,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
       this.requireFeature('mail', `send: ${mailOption}`)
     }
 
+    // With the feature `mail`, its router takes all reliable messages. Requests and replies have no
+    // `id` here, and always use a link.
     const router = this.features?.extensions.messageRouter
     if (router && id && options.reliable !== false) {
       return router.send({ to, channel, id, data: bytes, options })
@@ -484,6 +502,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     return count
   }
 
+  /** Throws if the recipient's key has changed, or if a room that we share denies us mail. */
   checkRight(to?: To): void {
     this.features?.extensions.checkKey?.(to)
     for (const room of this.rooms.values()) {
@@ -553,6 +572,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
   // ---- links ------------------------------------------------------------------------------------
 
+  /** Called when a link has switched between direct and relayed, or has gained or lost its path. */
   pathChanged(link: PeerLink): void {
     this.streams?.linkChanged(link)
     this.features?.linkChanged(link)
@@ -564,6 +584,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
     this.#statusChanged()
 
+    // The endpoint is in none of our rooms, and its last path has now closed too.
     if (!link.isReachable && !link.isKnown) {
       this.endpointLeft(link)
     }
@@ -661,59 +682,6 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
     this.listeners.emit('close', error)
     await saved
-  }
-}
-
-/**
- * Builds the result of `waypost.status()`: a few fields for applications, and the details for a bug
- * report.
- */
-function buildStatus(client: WaypostClient): Status {
-  const report = buildReport(client)
-  return {
-    online: client.parts.edges.isOnline,
-    error: client.parts.tokens?.loginError,
-    edge: report.edge,
-    transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
-    nat: client.links.direct?.nat,
-    unsent: client.unsent,
-    links: report.links.map(summarizeLink),
-    report,
-  }
-}
-
-/** Fields without a value are left out. */
-function summarizeLink(link: LinkStatus): Status['links'][number] {
-  const { peer, connectionId, via, direct } = link
-  const roundTripMs = via && link.roundTripMs[via]
-
-  return {
-    peer,
-    connectionId,
-    ...(via !== undefined && { via }),
-    ...(roundTripMs !== undefined && { roundTripMs }),
-    ...('reason' in direct && { notDirect: direct.reason }),
-  }
-}
-
-function buildReport(client: WaypostClient): ClientReport {
-  const { parts, links, rooms, streams, features, drops } = client
-  const { identity, edges, network, suite } = parts
-  return {
-    version: VERSION,
-    id: identity.id,
-    edge: edges.current.url.href,
-    edges: edges.status,
-    network,
-    turn: links.direct?.turn,
-    rooms: [...rooms.values()].filter(({ isHidden }) => !isHidden).map(({ status }) => status),
-    links: [...links.all.values()]
-      .filter(({ isVisible, isReachable }) => isVisible || isReachable)
-      .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),
-    ...features?.status,
-    crypto: suite.status,
-    failures: parts.failures.counts,
-    drops: drops.all(),
   }
 }
 

@@ -45,6 +45,9 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   update()
 }
 
+/**
+ * Describes the client's state. A subject, such as one room, keeps its name while its fact changes.
+ */
 function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: string]> {
   const { api, rooms, parts } = client
   const status = api.status()

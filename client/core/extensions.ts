@@ -1,6 +1,8 @@
 // The points at which the core calls into features. The core declares a few things in its public
 // API that it does not implement itself, such as messages to offline peers and `room.addMedia`. A
 // feature supplies them with `extendCore()`.
+//
+// A *link* is the connection to one endpoint of a peer, such as a browser tab.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
@@ -63,6 +65,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   takeConsensusCounts?(): Record<'ballots' | 'votes' | 'decisions' | 'decisionMs', number>
 }
 
+// ---- reports and traces -------------------------------------------------------------------------
+
 /** Watches a client for its reports to the edge. host/report-source.ts implements it. */
 export interface Monitor {
   linkChanged(link: PeerLink): void
@@ -95,6 +99,8 @@ export interface Tracer {
   ): void
 }
 
+// ---- routing messages outside rooms -------------------------------------------------------------
+
 /**
  * Options of `send()` that the core passes on to the message router, which validates them. They
  * need the feature `mail`.
@@ -105,6 +111,9 @@ export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
   'keepForNextLogin',
 ]
 
+/**
+ * Chooses how a message travels. The feature `mail` implements it, and adds mailboxes as a route.
+ */
 export interface MessageRouter {
   /** Called by `extendCore()`, to give the router access to the client's channels. */
   install(port: RouterPort): void
@@ -125,9 +134,11 @@ export interface MessageRouter {
    * now.
    */
   peerLeft(peer: PeerId): void
+  /** Called when the application adds a listener to one of the client's channels. */
   listenerAdded(event: string): void
 }
 
+/** What the core offers to the message router. */
 export interface RouterPort {
   /**
    * Passes a message to one of the client's channels, after the router has received it over its own
@@ -157,6 +168,7 @@ export interface RouterPort {
   isBlocked(peer: PeerId): Promise<boolean>
 }
 
+/** An outgoing message that the router is to deliver. */
 export interface RoutedMessage {
   readonly to: To
   readonly channel: string
@@ -165,6 +177,7 @@ export interface RoutedMessage {
   readonly options: MailOptions
 }
 
+/** An incoming message that has arrived over a link. */
 export interface LinkedMessage {
   readonly from: Contact
   readonly endpoint: Endpoint
@@ -173,6 +186,8 @@ export interface LinkedMessage {
   readonly via: Via
   readonly handling: Handling
 }
+
+// ---- bandwidth limits for streams ---------------------------------------------------------------
 
 export interface StreamShaper {
   /**
@@ -186,6 +201,8 @@ export interface StreamShaper {
    */
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void
 }
+
+// ---- all features together ----------------------------------------------------------------------
 
 /** All features of one client, as the core sees them. host/feature-registry.ts implements it. */
 export interface ClientFeatures {

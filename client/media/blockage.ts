@@ -1,4 +1,5 @@
-// Notices when a call has had no path for too long, and works out why.
+// Notices a *blockage*, which is a call that has had no network path for too long, and works out
+// why.
 
 import type { MediaBlockedReason } from '../core/index.ts'
 
@@ -37,6 +38,7 @@ export function diagnose(connection: Connection, expectsTurn: boolean): MediaBlo
     return expectsTurn ? 'no-credentials' : 'no-turn'
   }
 
+  // A candidate of the type `relay` shows that our TURN server has answered us.
   const hasRelayedAddress = connection.localDescription?.sdp.includes(' typ relay')
   return hasRelayedAddress ? 'no-path' : 'turn-unreachable'
 }

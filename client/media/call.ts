@@ -26,6 +26,7 @@ import {
   withLowHostPriority,
 } from '../core/internals.ts'
 import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
+import { decodeSignal, type Signal, type StreamDetails } from './signals.ts'
 import { addTracks, replaceOrRemoveTracks, scaleVideo } from './tracks.ts'
 
 export interface CallStatus {
@@ -45,27 +46,10 @@ export interface SharedStream {
   readonly metadata: Uint8Array
 }
 
-interface Signal {
-  /** The number of the sender's call, and that of the receiver's once the sender knows it. */
-  readonly from: number
-  readonly to?: number | undefined
-  readonly description?: RTCSessionDescriptionInit
-  readonly candidate?: RTCIceCandidateInit
-  readonly needsIceRestart?: boolean
-  /** Accompanies a description, and lists the sender's streams. */
-  readonly streams?: readonly StreamDetails<string>[]
-}
-
-/** In a signal, the metadata is CBOR in base64url. */
-interface StreamDetails<Metadata> {
-  readonly id: string
-  readonly room: string
-  readonly metadata: Metadata
-}
-
 interface RemoteStream {
   readonly stream: MediaStream
   readonly ended: PromiseWithResolvers<void>
+  /** True once the `media` event has been emitted. */
   isAnnounced: boolean
 }
 
@@ -76,7 +60,9 @@ export class Call {
   #theirNumber: number | undefined
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
+  /** True on exactly one side: the one that gives way when offers collide. */
   readonly #isPolite: boolean
+  /** The senders of the tracks of each stream that we send. */
   readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
   readonly #remoteStreams = new Map<string, RemoteStream>()
   /** What the endpoint has said about its streams. */
@@ -84,90 +70,25 @@ export class Call {
   #ourStreams: readonly StreamDetails<string>[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #allRooms = new Set<string>()
-  #pc: RTCPeerConnection | undefined
-  #receivers = 1
+  #connection: RTCPeerConnection | undefined
+  #receiverCount = 1
   #isOffering = false
-  #isOver = false
+  #isClosed = false
+  /** A *blockage* is a period in which the call should be connected, but has found no path. */
   readonly #blockage = new BlockageWatch(
     () => this.#findBlockedReason(),
     () => this.#announceBlockage(),
   )
   /** The rooms in which a blockage has been reported. */
   readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
-  /** Signals are handled one after another. */
-  #work: Promise<void>
+  /** The end of the queue in which signals and changes are handled one after another. */
+  #lastStep: Promise<void>
 
   constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
     this.#isPolite = host.self.connectionId < endpoint.connectionId
-    this.#work = this.#open().catch(host.report.failure('starting a call'))
-  }
-
-  async #open(): Promise<void> {
-    const configuration = await getConnectivity(this.#host).rtcConfiguration()
-    if (!this.#isOver) {
-      this.#createConnection(configuration)
-    }
-  }
-
-  #createConnection(configuration: RTCConfiguration): RTCPeerConnection {
-    const pc = new RTCPeerConnection(configuration)
-    this.#pc = pc
-
-    pc.onnegotiationneeded = () => void this.#offer(pc)
-
-    pc.onicecandidate = ({ candidate }) => {
-      if (candidate) {
-        this.#sendSignal({ candidate: candidate.toJSON() })
-      }
-    }
-
-    pc.onconnectionstatechange = () => {
-      // A late answer gets another ten seconds, and then the reason that applies to it.
-      if (this.#blockage.current?.reason === 'no-answer') {
-        this.#blockage.clear()
-      }
-
-      this.#watchBlockage()
-
-      if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') {
-        this.reconnect()
-      }
-    }
-
-    pc.ontrack = ({ streams }) => {
-      for (const stream of streams) {
-        this.#addRemoteStream(stream)
-      }
-    }
-
-    return pc
-  }
-
-  /**
-   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled
-   * back (2026-12-25). We therefore replace the connection instead of rolling back.
-   */
-  #replaceConnection(old: RTCPeerConnection): RTCPeerConnection {
-    const pc = this.#createConnection(old.getConfiguration())
-    old.close()
-    this.#isOffering = false
-
-    for (const [stream, senders] of this.#senders) {
-      senders.clear()
-      addTracks(pc, stream, senders)
-    }
-
-    return pc
-  }
-
-  async #scaleVideos(): Promise<void> {
-    for (const senders of this.#senders.values()) {
-      for (const sender of senders) {
-        await scaleVideo(sender, this.#receivers)
-      }
-    }
+    this.#lastStep = this.#open().catch(host.report.failure('starting a call'))
   }
 
   get status(): CallStatus {
@@ -177,44 +98,8 @@ export class Call {
       return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
     }
 
-    const isConnected = this.#pc?.connectionState === 'connected'
+    const isConnected = this.#connection?.connectionState === 'connected'
     return { ...endpoint, state: isConnected ? 'connected' : 'connecting' }
-  }
-
-  /** The connection outlives the last stream, but without one there is nothing to be blocked. */
-  #watchBlockage(): void {
-    const hasStreams = this.#ourStreams.length + this.#theirStreams.length > 0
-    if (this.#isOver || !hasStreams || this.#pc?.connectionState === 'connected') {
-      this.#blockage.clear()
-    } else if (this.#pc?.localDescription) {
-      this.#blockage.start()
-    }
-  }
-
-  #findBlockedReason(): MediaBlockedReason {
-    const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    return this.#pc === undefined ? 'no-answer' : diagnose(this.#pc, expectsTurn)
-  }
-
-  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
-  #announceBlockage(): void {
-    const blockage = this.#blockage.current
-    if (blockage === undefined) {
-      return
-    }
-
-    const announced = this.#announcedBlockages.get(blockage) ?? new Set()
-    this.#announcedBlockages.set(blockage, announced)
-
-    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
-      const room = getRooms(this.#host).get(name)
-      if (!announced.has(name) && this.#isMember(room)) {
-        announced.add(name)
-        room?.emitAbout(this.#endpoint, (listeners, peer) =>
-          listeners.emit('mediaBlocked', peer, blockage),
-        )
-      }
-    }
   }
 
   get isActive(): boolean {
@@ -229,11 +114,76 @@ export class Call {
     return this.#allRooms.size > 0 && !isInAnyRoom
   }
 
+  // ---- the RTCPeerConnection --------------------------------------------------------------------
+
+  async #open(): Promise<void> {
+    const configuration = await getConnectivity(this.#host).rtcConfiguration()
+    if (!this.#isClosed) {
+      this.#createConnection(configuration)
+    }
+  }
+
+  #createConnection(configuration: RTCConfiguration): RTCPeerConnection {
+    const connection = new RTCPeerConnection(configuration)
+    this.#connection = connection
+
+    connection.onnegotiationneeded = () => void this.#offer(connection)
+
+    connection.onicecandidate = ({ candidate }) => {
+      if (candidate) {
+        this.#sendSignal({ candidate: candidate.toJSON() })
+      }
+    }
+
+    connection.onconnectionstatechange = () => {
+      // A late answer gets another ten seconds, and then the reason that applies to it.
+      if (this.#blockage.current?.reason === 'no-answer') {
+        this.#blockage.clear()
+      }
+
+      this.#watchBlockage()
+
+      if (
+        connection.connectionState === 'disconnected' ||
+        connection.connectionState === 'failed'
+      ) {
+        this.reconnect()
+      }
+    }
+
+    connection.ontrack = ({ streams }) => {
+      for (const stream of streams) {
+        this.#addRemoteStream(stream)
+      }
+    }
+
+    return connection
+  }
+
   /**
-   * Sets the streams to send, with their current tracks. `receivers` is the total number of
-   * endpoints that we send to.
+   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled
+   * back (2026-12-25). We therefore replace the connection instead of rolling back.
    */
-  send(streams: ReadonlyMap<MediaStream, SharedStream>, receivers: number): void {
+  #replaceConnection(old: RTCPeerConnection): RTCPeerConnection {
+    const connection = this.#createConnection(old.getConfiguration())
+    old.close()
+    this.#isOffering = false
+
+    for (const [stream, senders] of this.#senders) {
+      senders.clear()
+      addTracks(connection, stream, senders)
+    }
+
+    return connection
+  }
+
+  // ---- our streams ------------------------------------------------------------------------------
+
+  /**
+   * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
+   * endpoints that we send to, which decides the video's quality.
+   */
+  send(streams: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
     this.#ourStreams = [...streams].map(([{ id }, { room, metadata }]) => ({
       id,
       room: room.name,
@@ -246,16 +196,17 @@ export class Call {
 
     this.#watchBlockage()
 
-    this.#enqueue(async (pc) => {
+    this.#enqueue(async (connection) => {
+      // First remove what is no longer shared, and then add what is new.
       for (const [stream, senders] of this.#senders) {
         const tracks = streams.has(stream) ? stream.getTracks() : []
-        await replaceOrRemoveTracks(pc, tracks, senders)
+        await replaceOrRemoveTracks(connection, tracks, senders)
 
         if (!streams.has(stream)) {
           this.#senders.delete(stream)
         }
 
-        if (this.#isOver) {
+        if (this.#isClosed) {
           return
         }
       }
@@ -263,21 +214,31 @@ export class Call {
       for (const stream of streams.keys()) {
         const senders = this.#senders.get(stream) ?? new Set()
         this.#senders.set(stream, senders)
-        addTracks(pc, stream, senders)
+        addTracks(connection, stream, senders)
       }
 
-      this.#receivers = receivers
+      this.#receiverCount = receiverCount
       await this.#scaleVideos()
     })
   }
 
-  async #offer(pc: RTCPeerConnection): Promise<void> {
+  async #scaleVideos(): Promise<void> {
+    for (const senders of this.#senders.values()) {
+      for (const sender of senders) {
+        await scaleVideo(sender, this.#receiverCount)
+      }
+    }
+  }
+
+  // ---- negotiation ------------------------------------------------------------------------------
+
+  async #offer(connection: RTCPeerConnection): Promise<void> {
     this.#isOffering = true
     try {
-      await pc.setLocalDescription()
-      this.#sendDescription(pc)
+      await connection.setLocalDescription()
+      this.#sendDescription(connection)
     } catch (error) {
-      if (pc.signalingState !== 'closed') {
+      if (connection.signalingState !== 'closed') {
         this.#host.report.failure('making an offer')(error)
       }
     } finally {
@@ -309,33 +270,37 @@ export class Call {
       return 'handled'
     }
 
-    if (this.#theirNumber !== undefined && signal.from > this.#theirNumber) {
+    const isFromNewerCall = this.#theirNumber !== undefined && signal.from > this.#theirNumber
+    if (isFromNewerCall) {
       return 'superseded'
     }
 
-    if (signal.to === undefined || signal.to === this.#number) {
+    const isForThisCall = signal.to === undefined || signal.to === this.#number
+    if (isForThisCall) {
       this.#theirNumber ??= signal.from
       this.#enqueue(
-        (pc) => this.#apply(pc, signal),
+        (connection) => this.#apply(connection, signal),
         () => this.#host.report.dropped('malformed'),
       )
     } else {
-      this.#sendSignal({}) // The endpoint is still talking to a call that we have ended.
+      // The endpoint is still talking to a call that we have ended. An empty signal tells it the
+      // number of this one.
+      this.#sendSignal({})
     }
 
     return 'handled'
   }
 
-  async #apply(pc: RTCPeerConnection, signal: Signal): Promise<void> {
+  async #apply(connection: RTCPeerConnection, signal: Signal): Promise<void> {
     const { description, candidate, needsIceRestart, streams = [] } = signal
 
     if (needsIceRestart && !this.#isPolite) {
-      return this.#restartIce(pc)
+      return this.#restartIce(connection)
     }
 
     if (candidate !== undefined) {
       // The candidate may belong to an offer that we ignored.
-      return pc.addIceCandidate(candidate).catch(() => {})
+      return connection.addIceCandidate(candidate).catch(() => {})
     }
 
     if (description === undefined) {
@@ -343,7 +308,9 @@ export class Call {
     }
 
     const isOffer = description.type === 'offer'
-    const isCollision = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
+    const isCollision = isOffer && (this.#isOffering || connection.signalingState !== 'stable')
+
+    // We ignore a colliding offer, and the polite side answers ours instead.
     if (isCollision && !this.#isPolite) {
       return
     }
@@ -351,11 +318,12 @@ export class Call {
     this.#setTheirStreams(streams)
 
     if (!isOffer) {
-      return pc.setRemoteDescription(description)
+      return connection.setRemoteDescription(description)
     }
 
-    const mustReplace = isCollision && pc.remoteDescription === null
-    const answering = mustReplace ? this.#replaceConnection(pc) : pc
+    // Answering would roll back our own offer. If that was our first, see `#replaceConnection`.
+    const mustReplace = isCollision && connection.remoteDescription === null
+    const answering = mustReplace ? this.#replaceConnection(connection) : connection
     const sdp = withCurrentRole(description.sdp ?? '', answering)
     await answering.setRemoteDescription({ type: 'offer', sdp })
     await answering.setLocalDescription()
@@ -365,6 +333,8 @@ export class Call {
       await this.#scaleVideos()
     }
   }
+
+  // ---- their streams ----------------------------------------------------------------------------
 
   #setTheirStreams(streams: readonly StreamDetails<string>[]): void {
     this.#theirStreams = streams.map(({ id, room, metadata: encoded }) => {
@@ -426,11 +396,13 @@ export class Call {
     return members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId)
   }
 
+  // ---- recovering from outages ------------------------------------------------------------------
+
   /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
-    this.#enqueue(async (pc) => {
-      if (pc.connectionState !== 'connected') {
-        await this.#restartIce(pc)
+    this.#enqueue(async (connection) => {
+      if (connection.connectionState !== 'connected') {
+        await this.#restartIce(connection)
       }
     })
   }
@@ -439,12 +411,12 @@ export class Call {
    * Both sides notice a broken path at once, so their offers would collide. After the rollback,
    * Chromium can keep decoding video without passing it to the track. So only one side offers.
    */
-  async #restartIce(pc: RTCPeerConnection): Promise<void> {
-    pc.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
+  async #restartIce(connection: RTCPeerConnection): Promise<void> {
+    connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
     if (this.#isPolite) {
       this.#sendSignal({ needsIceRestart: true })
     } else {
-      pc.restartIce()
+      connection.restartIce()
     }
   }
 
@@ -453,18 +425,61 @@ export class Call {
    * been lost. The same goes for a request to restart ICE.
    */
   linkReturned(): void {
-    const pc = this.#pc
-    if (pc?.signalingState === 'have-local-offer') {
-      this.#sendDescription(pc)
-    } else if (pc?.connectionState === 'disconnected' || pc?.connectionState === 'failed') {
+    const connection = this.#connection
+    if (connection?.signalingState === 'have-local-offer') {
+      this.#sendDescription(connection)
+    } else if (
+      connection?.connectionState === 'disconnected' ||
+      connection?.connectionState === 'failed'
+    ) {
       this.reconnect()
     }
   }
 
+  // ---- reporting blockages ----------------------------------------------------------------------
+
+  /** The connection outlives the last stream, but without one there is nothing to be blocked. */
+  #watchBlockage(): void {
+    const hasStreams = this.#ourStreams.length + this.#theirStreams.length > 0
+    if (this.#isClosed || !hasStreams || this.#connection?.connectionState === 'connected') {
+      this.#blockage.clear()
+    } else if (this.#connection?.localDescription) {
+      this.#blockage.start()
+    }
+  }
+
+  #findBlockedReason(): MediaBlockedReason {
+    const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
+    return this.#connection === undefined ? 'no-answer' : diagnose(this.#connection, expectsTurn)
+  }
+
+  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
+  #announceBlockage(): void {
+    const blockage = this.#blockage.current
+    if (blockage === undefined) {
+      return
+    }
+
+    const announced = this.#announcedBlockages.get(blockage) ?? new Set()
+    this.#announcedBlockages.set(blockage, announced)
+
+    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
+      const room = getRooms(this.#host).get(name)
+      if (!announced.has(name) && this.#isMember(room)) {
+        announced.add(name)
+        room?.emitAbout(this.#endpoint, (listeners, peer) =>
+          listeners.emit('mediaBlocked', peer, blockage),
+        )
+      }
+    }
+  }
+
+  // ---- closing, and the queue of steps ----------------------------------------------------------
+
   close(): void {
-    this.#isOver = true
+    this.#isClosed = true
     this.#blockage.clear()
-    this.#pc?.close()
+    this.#connection?.close()
 
     for (const { ended } of this.#remoteStreams.values()) {
       ended.resolve()
@@ -475,24 +490,15 @@ export class Call {
 
   /** Runs the step after all earlier ones have finished. */
   #enqueue(
-    step: (pc: RTCPeerConnection) => Promise<unknown>,
+    step: (connection: RTCPeerConnection) => Promise<unknown>,
     failed: (error: unknown) => void = this.#host.report.failure('updating a call'),
   ): void {
-    this.#work = this.#work
+    this.#lastStep = this.#lastStep
       .then(async () => {
-        if (this.#pc !== undefined && !this.#isOver) {
-          await step(this.#pc)
+        if (this.#connection !== undefined && !this.#isClosed) {
+          await step(this.#connection)
         }
       })
       .catch(failed)
-  }
-}
-
-function decodeSignal(bytes: Uint8Array): Signal | undefined {
-  try {
-    const signal = JSON.parse(new TextDecoder().decode(bytes)) as Signal
-    return Number.isSafeInteger(signal.from) ? signal : undefined
-  } catch {
-    return undefined // The caller counts the signal as malformed.
   }
 }

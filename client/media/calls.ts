@@ -1,5 +1,6 @@
-// Decides which endpoints receive which media streams. There is one call for each pair of endpoints
-// that share a stream.
+// Decides which endpoints (the tabs or processes of peers) receive which media streams. There is
+// one call for each pair of endpoints that share a stream. *Signals* are the messages that
+// negotiate it.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
@@ -41,12 +42,13 @@ interface Receiver {
 
 export class Calls {
   readonly #host: FeatureHost
-  readonly #shared = new Set<SharedStream>()
+  readonly #sharedStreams = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
   /** Oldest first. */
   readonly #earlySignals: EarlySignal[] = []
-  readonly #restartsPaidUntilMs = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
+  /** The state of each peer's token bucket for `RESTART_RATE`. */
+  readonly #restartBuckets = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -71,20 +73,20 @@ export class Calls {
   share(shared: SharedStream): () => void {
     let tracks = shared.stream.getTracks()
     const timer = setInterval(() => {
-      const before = tracks
+      const previousTracks = tracks
       tracks = shared.stream.getTracks()
 
-      const hasNewTrack = tracks.some((track) => !before.includes(track))
-      if (hasNewTrack || tracks.length !== before.length) {
+      const hasNewTrack = tracks.some((track) => !previousTracks.includes(track))
+      if (hasNewTrack || tracks.length !== previousTracks.length) {
         this.membersChanged()
       }
     }, TRACK_CHECK_MS)
 
-    this.#shared.add(shared)
+    this.#sharedStreams.add(shared)
     this.membersChanged()
     return () => {
       clearInterval(timer)
-      this.#shared.delete(shared)
+      this.#sharedStreams.delete(shared)
       this.membersChanged()
     }
   }
@@ -101,6 +103,7 @@ export class Calls {
     }
   }
 
+  /** Keeps a signal in case its sender is about to appear in one of our rooms. */
   #holdEarlySignal(from: Endpoint, bytes: Uint8Array): void {
     while (this.#earlySignals[0] !== undefined && !isRecent(this.#earlySignals[0])) {
       this.#earlySignals.shift()
@@ -124,13 +127,13 @@ export class Calls {
     }
 
     // The peer has begun a new call, so we replace ours, within a rate limit.
-    const paidUntilMs = this.#restartsPaidUntilMs.get(from.id) ?? FULL
-    const allowance = take(paidUntilMs, RESTART_RATE, 1, nowMs())
+    const bucket = this.#restartBuckets.get(from.id) ?? FULL
+    const allowance = take(bucket, RESTART_RATE, 1, nowMs())
     if (!allowance.ok) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#restartsPaidUntilMs.set(from.id, allowance.paidUntilMs)
+    this.#restartBuckets.set(from.id, allowance.paidUntilMs)
 
     this.#end(from.connectionId, call)
     this.membersChanged()
@@ -168,10 +171,12 @@ export class Calls {
 
     for (const [connectionId, call] of this.#calls) {
       if (!receivers.has(connectionId)) {
+        // We have nothing for this endpoint, but the call stays, because it may be sending to us.
         call.send(new Map(), receivers.size)
       }
 
-      if (call.hasLeft || this.#findMemberships(connectionId).length === 0) {
+      const isInNoRoom = this.#findMemberships(connectionId).length === 0
+      if (call.hasLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
         call.announce()
@@ -185,9 +190,10 @@ export class Calls {
   #findReceivers(): Map<string, Receiver> {
     const receivers = new Map<string, Receiver>()
 
-    for (const shared of this.#shared) {
+    for (const shared of this.#sharedStreams) {
       const { room, stream, to } = shared
       for (const endpoint of room.members) {
+        // A stream without `to` goes to everyone in its room.
         const isRecipient = to?.some((recipient) => matchesRecipient(endpoint, recipient)) ?? true
         if (!isRecipient) {
           continue
@@ -235,6 +241,7 @@ function isRecent({ atMs }: EarlySignal): boolean {
   return performance.now() - atMs < EARLY_MS_MAX
 }
 
+/** A recipient without a connection id stands for all endpoints of that peer or user. */
 function matchesRecipient(endpoint: Endpoint, to: To): boolean {
   const { connectionId = endpoint.connectionId } = addressOf(to)
   return connectionId === endpoint.connectionId && belongsTo(endpoint, to)

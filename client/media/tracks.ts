@@ -8,26 +8,26 @@ const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
 
-function isSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): boolean {
+function isBeingSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): boolean {
   return [...senders].some((sender) => sender.track === track)
 }
 
 /** Starts sending the tracks that none of the stream's senders has yet. */
 export function addTracks(
-  pc: RTCPeerConnection,
+  connection: RTCPeerConnection,
   stream: MediaStream,
   senders: Set<RTCRtpSender>,
 ): void {
   for (const track of stream.getTracks()) {
-    if (isSent(track, senders)) {
+    if (isBeingSent(track, senders)) {
       continue
     }
 
     // `addTrack` throws if we already send the track as part of another stream.
-    if (isSent(track, pc.getSenders())) {
-      senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
+    if (isBeingSent(track, connection.getSenders())) {
+      senders.add(connection.addTransceiver(track, { streams: [stream] }).sender)
     } else {
-      senders.add(pc.addTrack(track, stream))
+      senders.add(connection.addTrack(track, stream))
     }
   }
 }
@@ -37,7 +37,7 @@ export function addTracks(
  * which needs no negotiation.
  */
 export async function replaceOrRemoveTracks(
-  pc: RTCPeerConnection,
+  connection: RTCPeerConnection,
   tracks: readonly MediaStreamTrack[],
   senders: Set<RTCRtpSender>,
 ): Promise<void> {
@@ -46,20 +46,21 @@ export async function replaceOrRemoveTracks(
       continue
     }
 
-    const next = tracks.find(
-      (track) => track.kind === sender.track?.kind && !isSent(track, senders),
+    const replacement = tracks.find(
+      (track) => track.kind === sender.track?.kind && !isBeingSent(track, senders),
     )
 
     // If the browser refuses, the track gets a new sender.
-    if (next !== undefined) {
-      await sender.replaceTrack(next).catch(() => {})
+    if (replacement !== undefined) {
+      await sender.replaceTrack(replacement).catch(() => {})
     }
 
-    if (sender.track === next) {
+    const isReplaced = sender.track === replacement
+    if (isReplaced) {
       continue
     }
 
-    pc.removeTrack(sender)
+    connection.removeTrack(sender)
     senders.delete(sender)
   }
 }
@@ -80,9 +81,10 @@ export async function scaleVideo(sender: RTCRtpSender, receivers: number): Promi
   }
 
   encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
+  // The factor applies to both width and height, so the pixels fall in step with the bitrate.
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
 
   // This fails during a negotiation. The parameters are set again when the streams or receivers
-  // next change.
+  // replacement change.
   await sender.setParameters(parameters).catch(() => {})
 }

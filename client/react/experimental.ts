@@ -15,7 +15,16 @@ type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 /** The details of an agreement that `useAgreement` returns beside it. */
 type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
-type AgreementKind = HandleKind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails>
+/** `useHandle` opens nothing without a name, but a scope has only one agreement. */
+const UNNAMED = true
+
+type AgreementKind = HandleKind<
+  AgreementScope,
+  typeof UNNAMED,
+  AgreementOptions,
+  Agreement,
+  AgreementDetails
+>
 
 const AGREEMENTS: AgreementKind = {
   async open(scope, _, options) {
@@ -42,7 +51,7 @@ export function useAgreement<Value = unknown>(
   scope: Pending<AgreementScope>,
   options?: AgreementOptions<Value>,
 ): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
-  return useHandle(AGREEMENTS, scope, true, options as AgreementOptions) as ReturnType<
+  return useHandle(AGREEMENTS, scope, UNNAMED, options as AgreementOptions) as ReturnType<
     typeof useAgreement<Value>
   >
 }

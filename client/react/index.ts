@@ -97,7 +97,8 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
   select?: (status: Status) => Selected,
 ): [Selected | undefined, { readonly error: HookError | undefined }] {
   const [client, error] = useResolved(waypost)
-  const read = select ?? (({ report: _, ...status }: Status) => status as Selected)
+  const withoutReport = ({ report: _, ...status }: Status) => status as Selected
+  const read = select ?? withoutReport
   const watch = (client: Waypost, changed: () => void) => {
     const timer = setInterval(changed, MEASURE_MS)
     return [client.on('status', changed), () => clearInterval(timer)]
@@ -133,6 +134,7 @@ export function usePresence<Presence extends object>(
     [scope],
   )
 
+  // `update` changes with the scope, so this sends the early changes once the scope is open.
   useEffect(() => {
     const changes = earlyChanges.current
     earlyChanges.current = undefined
@@ -240,8 +242,9 @@ export function useChannel(
 
   try {
     return [owner?.channel(name, options), { error }]
-  } catch (error) {
-    return [undefined, { error }]
+  } catch (invalidArgument) {
+    // Hooks report errors in their result, because throwing would break the render.
+    return [undefined, { error: invalidArgument }]
   }
 }
 

@@ -34,6 +34,7 @@ export async function keepTrying<Value>(
 
       await onFailure(error)
 
+      // The random factor keeps clients that failed together from retrying together.
       const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
       await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)
     }

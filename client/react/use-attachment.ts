@@ -18,6 +18,9 @@ export interface AttachmentStatus {
   retry(): void
 }
 
+/**
+ * The state of one download. It is shown only while its client and its key are the current ones.
+ */
 interface Download {
   readonly waypost: Waypost
   readonly key: string
@@ -50,6 +53,8 @@ export function useAttachment(
 
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
+
+  // A new key starts a new download. It changes with the attachment's content, and with `retry`.
   const key = attachment ? `${attempt} ${maxBytes} ${toDependencyKey(attachment)}` : undefined
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the attachment, which may be a new object in each render
@@ -94,7 +99,8 @@ export function useAttachment(
   const { url, progress = 0, error = clientError } = current ?? {}
 
   const hasTimedOut = error?.code === 'timeout'
-  const isUnfinished = key !== undefined && !url && (!error || hasTimedOut)
+  const mayStillSucceed = !error || hasTimedOut
+  const isUnfinished = key !== undefined && !url && mayStillSucceed
   const isWaitingForEdge = isUnfinished && isOffline === true
 
   // A download that has timed out during an outage starts again, because an outage is no failure.

@@ -12,7 +12,10 @@ import { keepTrying } from './keep-trying.ts'
 import type { HandleStatus, HookError, Pending } from './types.ts'
 import { useSelected, type Watch } from './values.ts'
 
-/** How to open and watch one kind of handle. */
+/**
+ * How to open and watch one kind of handle. The *parent* is what it is opened on, such as the
+ * client for a room.
+ */
 export interface HandleKind<Parent, Name, Options, Opened, Details> {
   open(parent: Parent, name: Name, options: Options): Promise<Opened>
   /** Replaces `open` if the parent is a promise. Without it, the hook waits for that promise. */
@@ -40,8 +43,7 @@ interface OpenResult<Opened> {
   readonly opening?: Promise<Opened>
   readonly opened?: Opened
   readonly error?: HookError
-  /** True if the error is permanent. */
-  readonly isFinal?: boolean
+  readonly hasFailedPermanently?: boolean
 }
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
@@ -62,6 +64,11 @@ const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
 
 type UntypedOptions = Record<string, ((...args: unknown[]) => unknown) | undefined>
 
+/**
+ * Opens a handle of this kind, and returns it with its status. Nothing is opened while the parent
+ * or the name is missing. Each combination of parent, name and identifying options is one
+ * *request*.
+ */
 export function useHandle<
   Parent,
   Name,
@@ -77,10 +84,10 @@ export function useHandle<
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
 
-  const identifying = IDENTIFYING_OPTIONS.map(
+  const identifyingValues = IDENTIFYING_OPTIONS.map(
     (option) => (options as object as UntypedOptions)?.[option],
   )
-  const key = JSON.stringify([attempt, name, identifying])
+  const key = JSON.stringify([attempt, name, identifyingValues])
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
@@ -101,7 +108,7 @@ export function useHandle<
 
     const unmounted = new AbortController()
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    const show = (fields: object) => {
+    const updateResult = (fields: object) => {
       if (!unmounted.signal.aborted) {
         setResult((last) => {
           const previous = last?.request === request ? last : undefined
@@ -111,10 +118,10 @@ export function useHandle<
     }
 
     const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
-    const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, show)
+    const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, updateResult)
     opening.then(
-      (opened) => show({ opened, error: undefined }),
-      (error) => show({ error, isFinal: true }),
+      (opened) => updateResult({ opened, error: undefined }),
+      (error) => updateResult({ error, hasFailedPermanently: true }),
     )
 
     return () => {
@@ -126,7 +133,8 @@ export function useHandle<
     }
   }, [kind, request])
 
-  const { opening, opened, error, isFinal } = result?.request === request ? result : {}
+  // Until the effect has run, the state may still hold the result of the previous request.
+  const { opening, opened, error, hasFailedPermanently } = result?.request === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
 
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
@@ -139,13 +147,13 @@ export function useHandle<
   const status = useMemo(
     () =>
       ({
-        state: isFinal ? 'closed' : 'connecting',
+        state: hasFailedPermanently ? 'closed' : 'connecting',
         error,
         ...(opening && { opening }),
         ...details,
         retry,
       }) as OpeningStatus<Opened> & Partial<Details>,
-    [isFinal, error, opening, details, retry],
+    [hasFailedPermanently, error, opening, details, retry],
   )
 
   const isUnusable = status.state === 'closed' && !kind.isReadableWhenClosed
@@ -159,11 +167,11 @@ interface OpenRequest<Parent, Name, Options> {
   readonly signal: AbortSignal
 }
 
-/** Calls `show` with the fields of the hook's result that change in the meantime. */
+/** Calls `updateResult` with the fields of the hook's result that change in the meantime. */
 async function openWithRetries<Parent, Name, Options, Opened>(
   kind: HandleKind<Parent, Name, Options, Opened, unknown>,
   { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
-  show: (fields: object) => void,
+  updateResult: (fields: object) => void,
 ): Promise<Opened> {
   // This always waits, even if there is nothing to wait for. StrictMode unmounts a new component at
   // once, and that first mount should open nothing.
@@ -172,7 +180,7 @@ async function openWithRetries<Parent, Name, Options, Opened>(
   const open = () => {
     const opening = openWith(name, latestOptions())
     if (kind.showsOpening) {
-      show({ opening })
+      updateResult({ opening })
     }
 
     return opening
@@ -180,7 +188,7 @@ async function openWithRetries<Parent, Name, Options, Opened>(
 
   const onFailure = async (error: HookError) => {
     await parent // If the failure is the parent's, this throws, because no retry can help.
-    show({ error, opening: undefined })
+    updateResult({ error, opening: undefined })
   }
 
   return keepTrying(() => openAfterClosing(open), signal, onFailure)
@@ -199,12 +207,14 @@ async function prepareOpen<Parent, Name, Options, Opened>(
   return (name, options) => open(ready, name, options)
 }
 
+/** Copies the options, with each callback replaced by one that calls its latest version. */
 function withLatestCallbacks(request: { readonly options: object | undefined }): object {
   const options = { ...request.options } as UntypedOptions
   for (const name of CALLBACK_OPTIONS) {
-    const first = options[name]
-    if (typeof first === 'function') {
-      options[name] = (...args) => ((request.options as UntypedOptions)?.[name] ?? first)(...args)
+    const original = options[name]
+    if (typeof original === 'function') {
+      options[name] = (...args) =>
+        ((request.options as UntypedOptions)?.[name] ?? original)(...args)
     }
   }
 
@@ -212,7 +222,7 @@ function withLatestCallbacks(request: { readonly options: object | undefined }):
 }
 
 /** The handles of unmounted components that have not finished closing. */
-const closing = new Set<Promise<unknown>>()
+const closingHandles = new Set<Promise<unknown>>()
 
 /**
  * Closes in a timer. If the next page of the app uses the same room, it opens its handle first, and
@@ -221,11 +231,11 @@ const closing = new Set<Promise<unknown>>()
 function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   const close = async (opened: Pick<Handle, 'close'>) => {
     const closed = sleep(0).then(() => opened.close())
-    closing.add(closed)
+    closingHandles.add(closed)
 
     // biome-ignore lint/suspicious/noConsole: no component is left to show that edits were lost
     await closed.catch((error) => console.error(error))
-    closing.delete(closed)
+    closingHandles.delete(closed)
   }
 
   void opening.then(close, () => {}) // If it never opened, the component was given that error.
@@ -239,11 +249,11 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
   try {
     return await open()
   } catch (error) {
-    if (closing.size === 0) {
+    if (closingHandles.size === 0) {
       throw error
     }
 
-    await Promise.allSettled(closing)
+    await Promise.allSettled(closingHandles)
     return open()
   }
 }

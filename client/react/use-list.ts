@@ -19,6 +19,10 @@ interface ListResult<Parent, Item> {
   readonly error?: HookError | undefined
 }
 
+/**
+ * Returns the latest list that `follow` has shown, and calls `follow` again after a temporary
+ * failure. If `isOnline` is passed, a failed list is reloaded as soon as it becomes true.
+ */
 export function useList<Parent, Item>(
   pending: Pending<Parent>,
   follow: FollowList<Parent, Item>,

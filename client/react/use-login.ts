@@ -9,9 +9,10 @@ import type { HandleStatus, HookError } from './types.ts'
 function mayReconnect(error: HookError | undefined): boolean {
   // Only a client with `auth` reports the end of its login with another error as the cause.
   const followsLogin = error?.code === 'signed-out' && error.cause instanceof WaypostError
-  return (
-    followsLogin && (error.reason === 'identity-replaced' || error.reason === 'identity-conflict')
-  )
+  const hasIdentityChanged =
+    error?.reason === 'identity-replaced' || error?.reason === 'identity-conflict'
+
+  return followsLogin && hasIdentityChanged
 }
 
 /**

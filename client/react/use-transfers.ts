@@ -80,20 +80,21 @@ export function useTransfers(
   return [transfers, (file, options = {}) => list.send(channel, file, options)]
 }
 
+/** Holds one immutable row for each transfer, and renders the list whenever a row is replaced. */
 class TransferList {
   readonly #rows = new Map<string, FileTransfer>()
   readonly #render: (transfers: FileTransfer[]) => void
   #sentCount = 0
 
-  constructor(show: (transfers: FileTransfer[]) => void) {
-    this.#render = show
+  constructor(render: (transfers: FileTransfer[]) => void) {
+    this.#render = render
   }
 
   receive(offer: IncomingFile, from: Contact): void {
     const { id, name, size, metadata } = offer
     const run: RunTransfer = async (options) => ({ file: await offer.accept(options) })
-    const facts = { key: `${from.id} ${id}`, name, size, metadata, from }
-    const row = this.#add(facts, run, () => offer.decline())
+    const details = { key: `${from.id} ${id}`, name, size, metadata, from }
+    const row = this.#add(details, run, () => offer.decline())
 
     // The user accepted this file before the page was reloaded, so we continue without asking
     // again.
@@ -103,12 +104,12 @@ class TransferList {
   }
 
   send(channel: FileChannel | undefined, file: File, options: SendFileOptions): void {
-    const run: RunTransfer = async (more) => {
+    const run: RunTransfer = async (controls) => {
       if (channel === undefined) {
         throw new TypeError('sendFile: the channel is not open yet')
       }
 
-      return { results: await channel.sendFile(file, { ...options, ...more } as never) }
+      return { results: await channel.sendFile(file, { ...options, ...controls } as never) }
     }
 
     const key = String(this.#sentCount++)
@@ -128,14 +129,14 @@ class TransferList {
    * ignored.
    */
   #add(
-    facts: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
+    details: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
     run: RunTransfer,
     decline?: () => void,
   ) {
     const removed = new AbortController()
     let isRunning = false
 
-    const put = (next: FileTransfer) => {
+    const setRow = (next: FileTransfer) => {
       row = next
       this.#rows.set(row.key, row)
       this.#render([...this.#rows.values()])
@@ -144,11 +145,12 @@ class TransferList {
     const update = (changes: Partial<FileTransfer>) => {
       const isListed = this.#rows.get(row.key) === row
       if (isListed) {
-        put({ ...row, ...changes })
+        setRow({ ...row, ...changes })
       }
     }
 
     const onProgress = (fraction: number) => {
+      // Render at most once for each percent.
       const progress = Math.floor(fraction * 100) / 100
       if (progress !== row.progress || row.state === 'offered') {
         update({ state: 'active', progress })
@@ -161,7 +163,10 @@ class TransferList {
       }
 
       isRunning = true
-      update({ state: facts.from ? 'active' : 'offered', error: undefined })
+
+      // Starting accepts an incoming file. An outgoing one stays offered until its first progress.
+      const isIncoming = details.from !== undefined
+      update({ state: isIncoming ? 'active' : 'offered', error: undefined })
       run({ signal: removed.signal, onProgress }).then(
         (result) => update({ ...result, state: 'done', progress: 1 }),
         (error) => {
@@ -181,8 +186,8 @@ class TransferList {
       this.#render([...this.#rows.values()])
     }
 
-    let row: FileTransfer = { ...facts, state: 'offered', progress: 0, start, remove }
-    put(row)
+    let row: FileTransfer = { ...details, state: 'offered', progress: 0, start, remove }
+    setRow(row)
     return row
   }
 }

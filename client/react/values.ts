@@ -49,6 +49,7 @@ export function useResolved<Value>(
     return [pending, undefined]
   }
 
+  // A result that belongs to an earlier promise is not shown.
   return result?.promise === pending ? [result.value, result.error] : [undefined, undefined]
 }
 
@@ -82,6 +83,7 @@ export function useSelected<Source, Value>(
       }
     }
 
+    // `version` counts the source's changes, and `value` is the last selection that differed.
     return { subscribe, version: 0, value: undefined as Value | undefined }
   }, [source, key])
 

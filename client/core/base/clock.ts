@@ -28,6 +28,8 @@ export interface Time {
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
+// ---- reading the clocks -------------------------------------------------------------------------
+
 /** The device's wall-clock time, in milliseconds since 1970. */
 export function wallClockMs(): number {
   return Date.now()
@@ -51,6 +53,9 @@ let dateAheadMs = 0
  */
 export function leaseClockMs(): number {
   const atMs = nowMs()
+
+  // Normally both clocks advance together, and their distance stays at `dateAheadMs`. If the
+  // monotonic clock stood still during sleep, the distance has grown by the length of that sleep.
   const jumpMs = wallClockMs() - atMs - dateAheadMs
   if (Math.abs(jumpMs) >= CLOCK_JUMP_MS) {
     dateAheadMs += jumpMs
@@ -60,11 +65,13 @@ export function leaseClockMs(): number {
   return atMs + sleptMs
 }
 
+// ---- alarms -------------------------------------------------------------------------------------
+
 interface PendingAlarm extends Alarm {
   readonly ring: () => void
 }
 
-const pending = new Set<PendingAlarm>()
+const pendingAlarms = new Set<PendingAlarm>()
 let isWatchingVisibility = false
 
 /**
@@ -74,12 +81,12 @@ let isWatchingVisibility = false
 export function setAlarm(atMs: number, ring: () => void): Alarm {
   const cancel = () => {
     clearTimeout(timer)
-    pending.delete(alarm)
+    pendingAlarms.delete(alarm)
   }
   const alarm = { atMs, cancel, ring }
   const delayMs = Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS)
   const timer = setTimeout(() => fire(alarm), delayMs)
-  pending.add(alarm)
+  pendingAlarms.add(alarm)
 
   if (typeof document !== 'undefined') {
     if (!isWatchingVisibility) {
@@ -98,6 +105,7 @@ function fire(alarm: PendingAlarm): void {
   alarm.ring()
 }
 
+/** The source code of a Worker that sends us a message every second. */
 const HIDDEN_TICKER = 'setInterval(() => postMessage(0), 1000)'
 let ticker: Worker | undefined
 
@@ -128,19 +136,22 @@ function onTick(): void {
   checkClock()
   fireDueAlarms()
 
-  if (pending.size === 0 || !document.hidden) {
+  if (pendingAlarms.size === 0 || !document.hidden) {
     ticker?.terminate()
     ticker = undefined
   }
 }
 
 function fireDueAlarms(): void {
-  for (const alarm of [...pending]) {
-    if (alarm.atMs <= nowMs() && pending.has(alarm)) {
+  for (const alarm of [...pendingAlarms]) {
+    // An earlier alarm of this loop may have cancelled this one.
+    if (alarm.atMs <= nowMs() && pendingAlarms.has(alarm)) {
       fire(alarm)
     }
   }
 }
+
+// ---- detecting sleep and changes of the date ----------------------------------------------------
 
 /**
  * How often the clocks are compared. This is also the maximum delay before a wake-up is detected.
@@ -185,6 +196,7 @@ export function watchClock(onJump: () => void): () => void {
  * them may neither clear another's timer nor run its callbacks. They never sleep, either.
  */
 export function disableClockWatch(): void {
+  // The timer starts only when the set is empty, which it now never is.
   clockWatchers.add(ignoreJump)
 }
 
@@ -206,6 +218,7 @@ function checkClock(): void {
   leaseClockMs()
 
   for (const onJump of [...clockWatchers]) {
+    // An earlier watcher of this loop may have removed this one.
     if (clockWatchers.has(onJump)) {
       onJump()
     }

@@ -32,6 +32,8 @@ export function setDeadline(
   }
 
   const onAlarm = () => {
+    // If there was progress since the alarm was set, the timeout counts from then. Without
+    // `progressAtMs`, the first alarm is final.
     const dueAtMs = (progressAtMs?.() ?? -Infinity) + timeoutMs
     if (nowMs() < dueAtMs) {
       alarm = setAlarm(dueAtMs, onAlarm)

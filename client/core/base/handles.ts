@@ -34,6 +34,7 @@ export class Shared<Events extends HandleEvents> {
   /** Names the resource in error messages, as in "the room 'lobby'". */
   readonly title: string
   readonly events: readonly (keyof Events & string)[]
+  /** Frees the resource itself, for example by leaving the room. */
   readonly #release: (error?: WaypostError) => unknown
 
   constructor(
@@ -101,8 +102,11 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   onListener = () => {}
   readonly #shared: Shared<Events>
   readonly #cleanups = new Set<() => void>()
+  /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
+  /** The object that the application holds. Before `expose`, it has only these two fields. */
   #api: Pick<Handle, 'state' | 'error'>
+  /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #finished: Promise<unknown> | undefined
 
   constructor(shared: Shared<Events>) {
@@ -152,6 +156,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       const options = args[optionsIndex] as CallOptions | undefined
       checkOptions(name, options, Object.keys(options ?? {}))
 
+      // The method gets a signal that either the caller or the closing handle can abort.
       const call = new AbortController()
       const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
       args[optionsIndex] = { ...options, signal }
@@ -162,6 +167,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       try {
         return await result
       } catch (error) {
+        // If closing the handle has aborted the call, report `closed` rather than `aborted`.
         throw call.signal.reason ?? error
       } finally {
         this.#pending.delete(call)
@@ -184,6 +190,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
   }
 
+  /** Updates the application's object, and emits `state`. */
   setState(state: HandleState, error?: WaypostError): void {
     const isUnchanged = state === this.#api.state && error === this.#api.error
     if (this.signal.aborted || isUnchanged) {
@@ -215,10 +222,12 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     })
   }
 
+  /** Closes this handle, and releases the resource if no other handle is open. */
   async close(error?: WaypostError): Promise<void> {
     const shared = this.#shared
     const wasOpen = shared.handles.delete(this)
-    if (wasOpen && shared.handles.size === 0) {
+    const wasLastHandle = wasOpen && shared.handles.size === 0
+    if (wasLastHandle) {
       void shared.end(error)
     }
 

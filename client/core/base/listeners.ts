@@ -79,12 +79,13 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
 export const cancellations = new WeakSet<object>()
 
 /**
- * Reports an error from the application's code to the platform as an uncaught error, or only to the
- * console.
+ * Reports an error from the application's code to the platform as an uncaught error, or with
+ * `onlyLogs` to the console. Returns `FAILED`, so that it can serve as a `catch` handler.
  */
 export function report(error: unknown, onlyLogs = false): typeof FAILED {
   const cause = (error as Error | undefined)?.cause
-  if (cancellations.has(error as Error) || cancellations.has(cause as Error)) {
+  const isCancellation = cancellations.has(error as Error) || cancellations.has(cause as Error)
+  if (isCancellation) {
     return FAILED
   }
 
@@ -94,6 +95,7 @@ export function report(error: unknown, onlyLogs = false): typeof FAILED {
   } else if (typeof reportError === 'function') {
     reportError(error)
   } else {
+    // Node has no `reportError`. Throwing outside the caller's stack has the same effect.
     queueMicrotask(() => {
       throw error
     })

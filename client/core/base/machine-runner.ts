@@ -37,6 +37,7 @@ export class MachineRunner<Input, Effect> {
 
     this.#inputs.push(input)
 
+    // An effect has dispatched this input. The loop further up the stack will reach it.
     if (this.#isRunning) {
       return
     }
@@ -84,7 +85,8 @@ export class MachineRunner<Input, Effect> {
 
     // The machine may have postponed its wake-up since the alarm was set.
     const atMs = this.#machine.wakeAtMs
-    if (hadAlarm && atMs !== undefined && atMs > this.#time.nowMs()) {
+    const isPostponed = hadAlarm && atMs !== undefined && atMs > this.#time.nowMs()
+    if (isPostponed) {
       this.#setAlarm()
     } else {
       this.dispatch({ kind: 'wake' })

@@ -6,7 +6,7 @@ import { TIMER_MAX_MS } from './monotonic-time.ts'
 
 /**
  * Rejects unknown options, and validates `to`, `timeoutMs` and `signal`, which mean the same in all
- * calls.
+ * calls. `what` is the name of the call, with which each error message begins.
  */
 export function checkOptions(
   what: string,
@@ -48,7 +48,7 @@ export function checkOptions(
  * prefix with `word`, if any does.
  */
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
-  const sharedLength = (other: string) => {
+  const commonPrefixLength = (other: string) => {
     let length = 0
     while (length < word.length && other[length] === word[length]) {
       length++
@@ -57,10 +57,10 @@ export function refuseUnknown(problem: string, word: string, known: readonly str
     return length
   }
 
-  const [nearest = ''] = [...known].sort((a, b) => sharedLength(b) - sharedLength(a))
-  const guess = sharedLength(nearest) > 0 ? ` Did you mean '${nearest}'?` : ''
+  const [nearest = ''] = [...known].sort((a, b) => commonPrefixLength(b) - commonPrefixLength(a))
+  const suggestion = commonPrefixLength(nearest) > 0 ? ` Did you mean '${nearest}'?` : ''
 
-  throw new TypeError(`${problem} '${word}'.${guess} Known: ${known.join(', ')}`)
+  throw new TypeError(`${problem} '${word}'.${suggestion} Known: ${known.join(', ')}`)
 }
 
 export function checkDuration(what: string, ms: number | undefined, maxMs: number): void {

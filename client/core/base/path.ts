@@ -1,5 +1,7 @@
-// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses both
-// kinds through the same interface.
+// A *link* is our connection to one endpoint of a peer, such as a browser tab. A *path* is one way
+// in which the link's bytes can travel: relayed through a room on the edge, or directly. A link
+// uses both kinds through the same interface. What it sends are *records*, which are encrypted
+// packets.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -18,7 +20,7 @@ export interface Path {
   binding(role: Role): Binding
   /** The first handshake message, if the peer already received it together with our join. */
   readonly sentHello?: Hello | undefined
-  /** Shared by all paths through one room. */
+  /** Tracks the handshakes of all paths through one room. */
   readonly load?: HandshakeLoad | undefined
   /**
    * Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in
@@ -52,8 +54,8 @@ export function bothEnds<End>(
 }
 
 /**
- * Each channel has its own keys and record numbers. A relay path has a single unordered channel,
- * because rooms may drop frames.
+ * Each channel of a direct path has a lane, with its own keys and record numbers. A relay path has
+ * a single unordered lane, because rooms may drop frames.
  */
 const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },
@@ -61,7 +63,11 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   gossip: { lane: 2, ordered: false },
 }
 
-/** Returns the record layer's channel for one of a path's channels. `path` is the path's number. */
-export function channelOf({ via }: Path, path: number, name: ChannelName): RecordChannel {
-  return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
+/** Returns the record layer's channel for one of a path's channels. */
+export function channelOf({ via }: Path, pathNumber: number, name: ChannelName): RecordChannel {
+  if (via === 'relay') {
+    return { path: pathNumber, lane: 0, ordered: false }
+  }
+
+  return { path: pathNumber, ...LANES[name] }
 }

@@ -19,8 +19,8 @@ export interface Endpoint {
   /** Unique among the endpoints of all peers. It stays the same across reconnects. */
   readonly connectionId: string
   /**
-   * The user and rights that a closed edge has assigned to this endpoint. Undefined on an open
-   * edge.
+   * The user and rights that the edge has assigned to this endpoint. Undefined on an open edge,
+   * which lets everyone in without a token.
    */
   readonly access?: MemberAccess | undefined
 }
@@ -30,6 +30,7 @@ export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean
   return user?.userId === SERVER_USER_ID
 }
 
+/** Returns what the application sees of an endpoint: its peer id, and any user and claims. */
 export function contactOf({ id, access }: Endpoint): Contact {
   if (access === undefined) {
     return { id }
@@ -83,6 +84,8 @@ export interface WaypostStream extends ByteStream {
   share: Share
 }
 
+// ---- status().report ----------------------------------------------------------------------------
+
 /** The state of the direct connection to a peer, with the reason if it failed. */
 export type DirectStatus =
   | { readonly state: 'idle' | 'attempting' }
@@ -92,7 +95,9 @@ export type DirectStatus =
    */
   | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
   | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
+  /** The peer does not want a direct connection. */
   | { readonly state: 'declined'; readonly reason: DeclineReason }
+  /** This client does not use direct connections. */
   | { readonly state: 'off'; readonly reason: DeclineReason }
 
 export interface LinkStatus extends LinkQuality {

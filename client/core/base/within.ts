@@ -22,7 +22,7 @@ export interface CallLimits {
 
 /**
  * Runs the work. When the call ends early, the work's signal fires and the call rejects at once,
- * even if the work ignores the signal.
+ * even if the work ignores the signal. `what` names the call in error messages.
  */
 export async function within<Result>(
   what: string,
@@ -39,6 +39,7 @@ export async function within<Result>(
 
   const deadline = {
     timeoutMs: timeoutMs ?? DEFAULT_TIMEOUT_MS,
+    // A caller's own timeout limits the whole call, so progress does not extend it.
     progressAtMs: timeoutMs === undefined ? progressAtMs : undefined,
     // Node warns if many calls listen to the same signal, so each call derives its own.
     signal: AbortSignal.any(signal === undefined ? [closed] : [closed, signal]),

@@ -1,6 +1,9 @@
 // The named channels of one room, or of the client. This file sends messages and requests, routes
 // incoming ones to their channel, and limits how much memory peers can claim across all channels.
 // named-channel.ts delivers messages to listeners, and requests.ts matches replies to requests.
+//
+// The *owner* is that room or client, and carries the encoded messages. Each received message comes
+// with a `Handling`, through which we acknowledge or refuse it.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -56,13 +59,15 @@ export class Channels<From extends Contact> {
    * Request numbers start at a random value, so that a late reply that was meant for an earlier
    * page load matches none of our requests.
    */
-  #lastRequest = Math.floor(Math.random() * 2 ** 32)
+  #lastRequestNumber = Math.floor(Math.random() * 2 ** 32)
+  /** The buffer space that is reserved for all peers together. */
   #waitingBytes = 0
   /**
    * Maps each channel that the application has not opened to the peer that is charged for its
    * memory.
    */
   readonly #chargedTo = new Map<string, From>()
+  /** The buffer space that is reserved for each peer, by peer id. */
   readonly #waitingBytesOf = new Map<string, number>()
   /**
    * Messages whose listeners have not finished yet. They still occupy their link's flow control
@@ -79,7 +84,10 @@ export class Channels<From extends Contact> {
     this.#requests = new Requests(owner)
   }
 
-  /** With a handle, the result is that handle's own view of the channel. */
+  /**
+   * Implements `channel()`. Pass the room's handle to get a copy of the channel whose listeners and
+   * pending calls end with that handle.
+   */
   open<Message, Reply>(
     name: string,
     options: ChannelOptions<Message> = {},
@@ -116,81 +124,7 @@ export class Channels<From extends Contact> {
     return (handle ? channel.getView(handle) : channel.api) as RoomChannel<Message, Reply, From>
   }
 
-  receive(message: ChannelMessage<From>): void {
-    switch (message.kind) {
-      case 'message':
-      case 'request':
-        return this.#receiveContent(message)
-      case 'reply':
-        return this.#requests.settle(message)
-      case 'cancel':
-        return this.#requests.cancel(message)
-      default:
-        return reject(this.#owner, message, 'invalid')
-    }
-  }
-
-  #receiveContent(message: ReceivedContent<From>): void {
-    const { channel, via, from } = message
-    this.#owner.tracer?.traceMessage(message, message.size, via)
-
-    const named = this.admit(channel, from)
-    if (named === undefined) {
-      return this.#reject(message, 'overloaded')
-    }
-
-    if (message.kind === 'request') {
-      message.signal = this.#requests.begin(message)
-    }
-
-    named.receive(message)
-  }
-
-  #reject(message: ReceivedContent<From>, reason: Rejection): void {
-    if (message.kind === 'request') {
-      this.#requests.forget(message)
-    }
-
-    reject(this.#owner, message, reason)
-
-    if (reason === 'overloaded') {
-      this.#owner.overflowed?.(message)
-    }
-  }
-
-  /**
-   * Returns the channel that a peer has named. Returns undefined if it is new, and the peer has
-   * used up its buffer limit.
-   */
-  admit(name: string, from: From): NamedChannel<From> | undefined {
-    if (!this.byName.has(name)) {
-      if (!this.#reserve(from, CHANNEL_BYTES)) {
-        return undefined
-      }
-
-      this.#chargedTo.set(name, from)
-    }
-
-    return this.#getChannel(name)
-  }
-
-  /** Ends the unanswered requests to and from the endpoint. */
-  endpointLeft(endpoint: Endpoint): void {
-    this.#requests.endpointLeft(endpoint)
-  }
-
-  close(error: WaypostError): void {
-    this.#requests.close(error)
-
-    // Release the flow control window, because other rooms use the same links and must not wait for
-    // this room's listeners.
-    if (this.#owner.room !== '') {
-      for (const handling of this.#busy) {
-        handling.finish()
-      }
-    }
-  }
-
+  /** Returns the channel with this name, and creates it if necessary. */
   #getChannel(name: string): NamedChannel<From> {
     const existing = this.byName.get(name)
     if (existing !== undefined) {
@@ -224,17 +158,78 @@ export class Channels<From extends Contact> {
     return channel
   }
 
+  // ---- receiving --------------------------------------------------------------------------------
+
+  receive(message: ChannelMessage<From>): void {
+    switch (message.kind) {
+      case 'message':
+      case 'request':
+        return this.#receiveContent(message)
+      case 'reply':
+        return this.#requests.settle(message)
+      case 'cancel':
+        return this.#requests.cancel(message)
+      default:
+        return reject(this.#owner, message, 'invalid')
+    }
+  }
+
+  #receiveContent(message: ReceivedContent<From>): void {
+    const { channel, via, from } = message
+    this.#owner.tracer?.traceMessage(message, message.size, via)
+
+    const namedChannel = this.admit(channel, from)
+    if (namedChannel === undefined) {
+      return this.#reject(message, 'overloaded')
+    }
+
+    if (message.kind === 'request') {
+      message.signal = this.#requests.begin(message)
+    }
+
+    namedChannel.receive(message)
+  }
+
+  #reject(message: ReceivedContent<From>, reason: Rejection): void {
+    if (message.kind === 'request') {
+      this.#requests.forget(message)
+    }
+
+    reject(this.#owner, message, reason)
+
+    if (reason === 'overloaded') {
+      this.#owner.overflowed?.(message)
+    }
+  }
+
+  /**
+   * Returns the channel that a peer has named. Returns undefined if it is new, and the peer has
+   * used up its buffer limit.
+   */
+  admit(name: string, from: From): NamedChannel<From> | undefined {
+    if (!this.byName.has(name)) {
+      if (!this.#reserve(from, CHANNEL_BYTES)) {
+        return undefined
+      }
+
+      this.#chargedTo.set(name, from)
+    }
+
+    return this.#getChannel(name)
+  }
+
   /**
    * Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if
    * there is not enough space.
    */
   #reserve({ id }: From, bytes: number): boolean {
     const peerBytes = (this.#waitingBytesOf.get(id) ?? 0) + bytes
-    if (peerBytes > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) {
+    const totalBytes = this.#waitingBytes + bytes
+    if (peerBytes > WAITING_BYTES_OF_PEER_MAX || totalBytes > WAITING_BYTES_MAX) {
       return false
     }
 
-    this.#waitingBytes += bytes
+    this.#waitingBytes = totalBytes
 
     if (peerBytes > 0) {
       this.#waitingBytesOf.set(id, peerBytes)
@@ -244,6 +239,26 @@ export class Channels<From extends Contact> {
 
     return true
   }
+
+  /** Ends the unanswered requests to and from the endpoint. */
+  endpointLeft(endpoint: Endpoint): void {
+    this.#requests.endpointLeft(endpoint)
+  }
+
+  close(error: WaypostError): void {
+    this.#requests.close(error)
+
+    // Release the flow control window, because other rooms use the same links and must not wait for
+    // this room's listeners.
+    const belongsToRoom = this.#owner.room !== ''
+    if (belongsToRoom) {
+      for (const handling of this.#busy) {
+        handling.finish()
+      }
+    }
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
 
   #send(channel: string, message: unknown, options?: AddressedOptions<To | readonly To[]>) {
     if (!isList(options?.to)) {
@@ -257,13 +272,15 @@ export class Channels<From extends Contact> {
   }
 
   /**
-   * The id is made first, so that the caller has it at once. Invalid options, even null, must
-   * reject the promise instead of throwing.
+   * Sends to one recipient, or to everyone in the room. The returned promise also has the message's
+   * `id`, so that the caller knows it at once. Invalid options, even null, must reject that promise
+   * instead of throwing.
    */
   #sendOne(channel: string, message: unknown, options: AddressedOptions<To> = {}) {
     const isReliable = options?.reliable !== false
+    const recipient = options?.to as Partial<Endpoint> | undefined
     const id = newMessageId({
-      isForAllEndpoints: !(options?.to as Partial<Endpoint> | undefined)?.connectionId,
+      isForAllEndpoints: !recipient?.connectionId,
       wantsReceipt: isReliable && this.#owner.wantsReceipts === true,
     })
     const encodedId = toBase64url(id)
@@ -312,7 +329,7 @@ export class Channels<From extends Contact> {
     }
 
     const endpoint = this.#owner.endpointOf(options.to)
-    const number = ++this.#lastRequest
+    const requestNumber = ++this.#lastRequestNumber
     const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
     const bytes = encodeMessage(this.#owner.room, {
       kind: 'request',
@@ -320,7 +337,7 @@ export class Channels<From extends Contact> {
       id,
       value: message,
       isCompressed: false,
-      requestNumber: number,
+      requestNumber,
     })
 
     checkSize('request', bytes, options)
@@ -328,7 +345,7 @@ export class Channels<From extends Contact> {
     const sending = this.#transmit(channel, bytes, { ...options, to: endpoint })
     this.#owner.tracer?.traceMessage({ kind: 'request', channel, id }, bytes.length, sending)
 
-    return this.#requests.waitForReply({ endpoint, number, sending }, options)
+    return this.#requests.waitForReply({ endpoint, requestNumber, sending }, options)
   }
 
   /** Passes the message to the owner, after compressing it if the channel asks for that. */
@@ -346,7 +363,9 @@ export class Channels<From extends Contact> {
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
 
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  const max = reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
+  // A room adds its position in the order of messages to each reliable one.
+  const reliableMax = LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
+  const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
   if (length > max) {
     const problem = `${what}: the message has ${length} bytes; ${max} are allowed`
     throw new WaypostError('too-large', problem)
@@ -358,8 +377,8 @@ function newMessageId(flags: MessageFlags): Uint8Array {
   return messageId(randomBytes, wallClockMs(), flags)
 }
 
-function checkSendOptions(what: string, options: SendOptions, more: readonly string[] = []): void {
-  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
+function checkSendOptions(what: string, options: SendOptions, extra: readonly string[] = []): void {
+  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...extra])
   checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
 
   const { signal } = options

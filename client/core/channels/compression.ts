@@ -49,14 +49,19 @@ export async function sendCompressed(
   const { timeoutMs, signal, reliable } = options
   const deadlineMs = nowMs() + (timeoutMs ?? DEFAULT_TIMEOUT_MS)
 
-  // Unreliable messages have no order to keep.
-  const queue = getQueue(reliable === false ? {} : channel)
-  const limits = { timeoutMs, signal, closed: new AbortController().signal }
+  // Unreliable messages have no order to keep, so each gets a queue of its own.
+  const queueKey = reliable === false ? {} : channel
+  const queue = getQueue(queueKey)
 
-  return within('send', limits, async (ended) => {
+  // If the owner closes, its `send` rejects.
+  const neverAborted = new AbortController().signal
+  const limits = { timeoutMs, signal, closed: neverAborted }
+
+  return within('send', limits, async (callSignal) => {
     return queue.tasks.run(async () => {
-      const compressed = ended.aborted ? bytes : await compressMessage(bytes)
-      ended.throwIfAborted()
+      // The call may time out or be aborted both while it is queued and during compression.
+      const compressed = callSignal.aborted ? bytes : await compressMessage(bytes)
+      callSignal.throwIfAborted()
 
       const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
 
@@ -80,7 +85,8 @@ async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
 
 /**
  * Decompresses and validates a message. A sender's messages are decompressed one at a time, which
- * bounds the memory that it can claim.
+ * bounds the memory that it can claim. As with a schema, a result with `issues` rejects the
+ * message.
  */
 export async function validateCompressed<Result>(
   message: ReceivedMessage<ContentMessage>,
@@ -108,6 +114,6 @@ export async function validateCompressed<Result>(
 
   return inflating.then(
     ([value]) => validate(value),
-    (issues) => ({ issues }),
+    (error) => ({ issues: error }),
   )
 }

@@ -1,5 +1,5 @@
 // The interface between channels and their owner, which is a room or the client, and the messages
-// that pass between the two.
+// that pass between the two. An *endpoint* is one running client of a peer, such as a browser tab.
 
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -42,7 +42,8 @@ export interface ChannelOwner {
   readonly isClosed?: boolean
   /**
    * Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that
-   * the message took.
+   * the message took. `id` and `channel` are passed for messages, which may travel as mail, but not
+   * for requests and replies.
    */
   send(
     bytes: Uint8Array,
@@ -67,6 +68,7 @@ export interface ChannelOwner {
    */
   overflowed?(message: ReceivedMessage): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
+  /** Counts a discarded message for `status()`. */
   dropped(reason: DropReason): void
 }
 
@@ -75,6 +77,7 @@ interface Transport {
   readonly endpoint: Endpoint
   readonly via: Via
   readonly size: number
+  /** Acknowledges or refuses the message, and releases it from the sender's flow control window. */
   readonly handling: Handling
 }
 
@@ -85,11 +88,13 @@ export type ReceivedMessage<Body extends MessageBody = MessageBody> = Body &
 /** An incoming message, stream or call that can only be processed once its sender is a member. */
 export interface Arrival {
   readonly from: Endpoint
+  /** The size that it counts against the room's limit while it waits. */
   readonly bytes: number
   /** True if the sender's `join` event must be emitted before this item is processed. */
   readonly followsJoin: boolean
   /** True if it came through the edge, which vouches that its sender was a member then. */
   readonly isFrame?: boolean
+  /** Called once the sender is a member, unless `refuse` is called instead. */
   proceed(sender: { readonly endpoint: Endpoint; readonly peer: Peer<object> }): void
   refuse(reason: Rejection): void
 }

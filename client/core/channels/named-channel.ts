@@ -1,5 +1,8 @@
 // The receiving side of one channel. It validates each message against the channel's schema, and
 // passes it to the listeners in order of arrival. Until there is a listener, messages are buffered.
+//
+// A link limits how many bytes may be unfinished at the receiver. A message occupies this *flow
+// control window* until we call `handling.finish()`, so slow listeners slow the sender down.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
@@ -42,12 +45,13 @@ interface ChannelPort<From> {
   reject(message: ReceivedContent<From>, reason: Rejection): void
 }
 
+/** Differs from every schema, and from `undefined`, which means that the channel has none. */
+const NOT_VALIDATED: null = null
+
 interface WaitingMessage<From> {
   readonly message: ReceivedContent<From>
-  /**
-   * The schema that is validating the message, or has validated it. Null until validation begins.
-   */
-  schema: Schema<unknown> | undefined | null
+  /** The schema that is validating the message, or has validated it. */
+  schema: Schema<unknown> | undefined | typeof NOT_VALIDATED
   /** The result of validation. Undefined while an asynchronous schema is still running. */
   validation?: Validation | undefined
   /**
@@ -63,12 +67,13 @@ export class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
   #schema: Schema<unknown> | undefined
   /**
-   * Once set, this stays set, because an uncompressed message could otherwise overtake one that is
-   * being compressed.
+   * True if outgoing messages are compressed. Once set, this stays set, because an uncompressed
+   * message could otherwise overtake one that is being compressed.
    */
   compresses: boolean | undefined
   /** The open handles that have asked for the schema. */
   readonly #schemaUsers = new Set<ChannelHandle>()
+  /** The results of `getView`. */
   readonly #views = new WeakMap<ChannelHandle, NamedChannel<From>['api']>()
   readonly #port: ChannelPort<From>
   readonly listeners = new Listeners<ChannelEvents<unknown, unknown, From>>('channel', [
@@ -88,6 +93,7 @@ export class NamedChannel<From> {
    * Waiting messages that have passed validation and still occupy their link's flow control window.
    */
   readonly #inWindow = new Set<WaitingMessage<From>>()
+  /** Guards `#deliverMessages`, which validation and listeners can call again. */
   #isDelivering = false
 
   constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
@@ -156,10 +162,13 @@ export class NamedChannel<From> {
     return view
   }
 
+  // ---- receiving --------------------------------------------------------------------------------
+
   receive(message: ReceivedContent<From>): void {
-    const waiting = { message, schema: null }
+    const waiting = { message, schema: NOT_VALIDATED }
     this.#waiting.add(waiting)
 
+    // Let the transport take the message back while there is no listener for it.
     if (!this.listeners.has('message')) {
       message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
     }
@@ -173,9 +182,10 @@ export class NamedChannel<From> {
     }
   }
 
+  /** Decompresses the message if necessary, and runs the schema. Either may be asynchronous. */
   #validate(waiting: WaitingMessage<From>): void {
     const schema = this.#schema
-    const done = (validation: Validation) => {
+    const onValidated = (validation: Validation) => {
       // The channel has got another schema meanwhile, and that one is validating the message.
       if (waiting.schema !== schema) {
         return
@@ -183,9 +193,11 @@ export class NamedChannel<From> {
 
       waiting.validation = validation
 
+      // A buffered message is being validated for the second time, and has already left the window.
+      const isBuffered = waiting.cost !== undefined
       if (validation.issues !== undefined) {
         this.#reject(waiting, 'invalid')
-      } else if (waiting.cost === undefined) {
+      } else if (!isBuffered) {
         this.#inWindow.add(waiting)
       }
 
@@ -204,9 +216,9 @@ export class NamedChannel<From> {
       : check(message.value)
 
     if (result instanceof Promise) {
-      void result.then(done)
+      void result.then(onValidated)
     } else {
-      done(result)
+      onValidated(result)
     }
   }
 
@@ -215,6 +227,7 @@ export class NamedChannel<From> {
     const { from, size, handling } = waiting.message
     this.#inWindow.delete(waiting)
 
+    // The transport, such as mail, keeps the message and has limits of its own.
     if (handling.isStored) {
       return
     }
@@ -245,6 +258,7 @@ export class NamedChannel<From> {
     }
   }
 
+  /** Delivers the waiting messages in order, or buffers them if there is no listener. */
   #deliverMessages(): void {
     if (this.#isDelivering) {
       return
@@ -285,9 +299,12 @@ export class NamedChannel<From> {
     this.#isDelivering = false
   }
 
+  /** Calls the listeners, and finishes the message once their promises have settled. */
   #deliver(message: ReceivedContent<From>, value: unknown): void {
     const { from, to, via, id, handling } = message
     let { signal } = message
+
+    // The request ended while it was waiting, for example because its sender cancelled it.
     if (signal?.aborted) {
       return handling.finish()
     }
@@ -308,22 +325,24 @@ export class NamedChannel<From> {
       },
     })
 
-    if (!isRequest && !results.some(isThenable)) {
+    const isFinished = !isRequest && !results.some(isThenable)
+    if (isFinished) {
       return handling.finish()
     }
 
     this.#port.busy.add(handling)
-    void Promise.all(results).then((results) => {
+    void Promise.all(results).then((settledResults) => {
       this.#port.busy.delete(handling)
       handling.finish()
 
       if (isRequest) {
-        this.#port.reply(message, results)
+        this.#port.reply(message, settledResults)
       }
     })
   }
 }
 
+/** The result of a Standard Schema. The message is invalid if there are `issues`. */
 interface Validation {
   readonly value?: unknown
   readonly issues?: unknown

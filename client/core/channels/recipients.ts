@@ -9,7 +9,7 @@ export function isList(to: To | readonly To[] | undefined): to is readonly To[] 
 }
 
 /** Returns the names of a recipient's tab, peer and user, as far as it has them, in that order. */
-function namesFor(to: To): string[] {
+function namesFromNarrowest(to: To): string[] {
   const { connectionId, id, userId } = addressOf(to)
   const names = [connectionId, id, userId && `user ${userId}`]
   return names.filter((name) => name !== undefined)
@@ -21,15 +21,16 @@ function namesFor(to: To): string[] {
  */
 export function distinctRecipients(to: To | readonly To[]): To[] {
   const recipients = isList(to) ? to : [to]
-  const listed = new Set(recipients.map((recipient) => namesFor(recipient)[0]))
+  const listedNames = new Set(recipients.map((recipient) => namesFromNarrowest(recipient)[0]))
   const seen = new Set<string | undefined>()
 
   return recipients.filter((recipient) => {
-    const [name, ...broaderNames] = namesFor(recipient)
+    const [name, ...broaderNames] = namesFromNarrowest(recipient)
     const isRepeated = seen.has(name)
     seen.add(name)
 
-    return !isRepeated && !broaderNames.some((broader) => listed.has(broader))
+    const isIncludedInOther = broaderNames.some((broader) => listedNames.has(broader))
+    return !isRepeated && !isIncludedInOther
   })
 }
 
@@ -50,7 +51,8 @@ export async function sendToEach<Result>(
   )
   const cause = failures[0]?.error
   if (!(cause instanceof WaypostError)) {
-    // Nothing has failed, or an argument was invalid.
+    // Either nothing has failed, and this resolves to the results, or an argument was invalid, and
+    // this rejects with that error as it is.
     return Promise.all(sendings)
   }
 

@@ -1,4 +1,6 @@
-// Matches incoming replies to our requests, and sends our replies to the requests of peers.
+// Matches incoming replies to our requests, and sends our replies to the requests of peers. A
+// requester that stops waiting sends a cancellation, which aborts the signal that the listeners
+// got.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -26,7 +28,8 @@ export function reportDeclined(error: unknown): typeof FAILED {
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
   readonly endpoint: Endpoint
-  readonly number: number
+  readonly requestNumber: number
+  /** Rejects if the request cannot be delivered. */
   readonly sending: Promise<unknown>
 }
 
@@ -51,8 +54,9 @@ const requestKey = ({ id, connectionId }: Endpoint, number: unknown = '') =>
 
 export class Requests {
   readonly #owner: ChannelOwner
+  /** Our requests that have no reply yet, by number. */
   readonly #waiting = new Map<number, PendingRequest>()
-  /** The requests of peers that still need an answer. */
+  /** The requests of peers that still need an answer, by `requestKey`. */
   readonly #unanswered = new Map<string, AbortController>()
   readonly #cancelledEarly = new BoundedMap<string, true>(EARLY_CANCELLATIONS_MAX)
 
@@ -60,9 +64,11 @@ export class Requests {
     this.#owner = owner
   }
 
+  // ---- our requests -----------------------------------------------------------------------------
+
   /** Waits for the reply to a request that has been sent. */
   async waitForReply(
-    { endpoint, number, sending }: SentRequest,
+    { endpoint, requestNumber, sending }: SentRequest,
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
@@ -77,7 +83,7 @@ export class Requests {
       }
     })
 
-    this.#waiting.set(number, { endpoint, resolve, reject })
+    this.#waiting.set(requestNumber, { endpoint, resolve, reject })
     sending.catch(reject)
 
     try {
@@ -86,13 +92,13 @@ export class Requests {
       const { code } = error as WaypostError
       const hasGivenUp = code === 'aborted' || code === 'timeout'
       if (hasGivenUp && !this.#owner.cancelsSilently) {
-        this.#send(endpoint, { kind: 'cancel', requestNumber: number })
+        this.#send(endpoint, { kind: 'cancel', requestNumber })
       }
 
       throw error
     } finally {
       cancelDeadline()
-      this.#waiting.delete(number)
+      this.#waiting.delete(requestNumber)
     }
   }
 
@@ -117,6 +123,8 @@ export class Requests {
     }
   }
 
+  // ---- the requests of peers --------------------------------------------------------------------
+
   /** Starts tracking a peer's request, and returns the signal for its listeners. */
   begin({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
     const key = requestKey(endpoint, requestNumber)
@@ -131,10 +139,12 @@ export class Requests {
     return controller.signal
   }
 
+  /** Stops tracking a peer's request, because it has been answered or rejected. */
   forget({ endpoint, requestNumber }: ReceivedMessage<Request>): void {
     this.#unanswered.delete(requestKey(endpoint, requestNumber))
   }
 
+  /** Handles a peer's cancellation of its request. */
   cancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
     handling.finish()
 
@@ -142,6 +152,7 @@ export class Requests {
     if (this.#unanswered.has(key)) {
       this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
     } else {
+      // The request may still be on its way. `begin` then finds it cancelled.
       this.#cancelledEarly.set(key, true)
     }
   }
@@ -162,6 +173,8 @@ export class Requests {
 
     this.forget(message)
     const reply = results.find((result) => result !== undefined && result !== FAILED)
+
+    // A listener that threw fails the request only if no other listener has an answer.
     const hasFailed = reply === undefined && results.includes(FAILED)
 
     try {
@@ -190,8 +203,10 @@ export class Requests {
       .catch(() => this.#owner.dropped('no-such-member'))
   }
 
-  endpointLeft(left: Endpoint): void {
-    const prefix = requestKey(left)
+  // ---- ending requests in both directions -------------------------------------------------------
+
+  endpointLeft(departed: Endpoint): void {
+    const prefix = requestKey(departed)
     for (const { endpoint, reject } of this.#waiting.values()) {
       if (requestKey(endpoint) === prefix) {
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))

@@ -1,5 +1,8 @@
 // Tracks the streams of each link, and routes incoming ones to a channel or a feature. Loaded when
 // either side opens the first stream.
+//
+// A *link* is the connection to one endpoint of a peer, such as a browser tab. Each stream has a
+// label, which says whether it belongs to the channels or to a feature.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -51,7 +54,7 @@ export class Streams {
    * The empty machines of ended links. An endpoint that was offline may still have its side of the
    * link, so we need the old stream numbers to tell it which streams are lost.
    */
-  readonly #ended = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
+  readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
 
   constructor(owner: StreamsOwner) {
@@ -70,68 +73,12 @@ export class Streams {
     return this.open(CHANNEL_STREAM, link)
   }
 
-  /**
-   * Passes an incoming stream to its channel, or refuses it if the sender is not allowed to open
-   * it.
-   */
-  async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
-    let incoming: IncomingStream
-
-    try {
-      incoming = await receiveStream(stream, (offer) =>
-        this.#downloads.offered(stream, from, offer),
-      )
-    } catch (error) {
-      if (error instanceof WaypostError) {
-        // The stream failed, and the sender already knows the cause.
-        return
-      }
-
-      this.#owner.dropped('malformed')
-      return stream.refuse('malformed')
-    }
-
-    this.#route(incoming, from)
-  }
-
-  #route(incoming: IncomingStream, from: PeerLink): void {
-    const { views, links, channels } = this.#owner
-    const { stream } = incoming
-
-    // A blocked peer gets the same refusal as a peer that shares no room with us.
-    if (links.blocked.has(from.id)) {
-      return stream.refuse('not-a-member')
-    }
-
-    // The sender may not have been announced as a member yet. In that case, the room holds the
-    // stream until the announcement.
-    const view = views.get(incoming.room)
-    if (view !== undefined) {
-      return admitContent(
-        view,
-        from,
-        (peer) => passToChannel(view.channels, incoming, peer),
-        (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
-      )
-    }
-
-    const isForClientChannel = incoming.room === ''
-    if (!isForClientChannel || !from.isVisible) {
-      return stream.refuse('not-a-member')
-    }
-
-    if (lacks(from, DENIED.mail)) {
-      return stream.refuse('not-allowed')
-    }
-
-    passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
-  }
-
   open(label: string, link: PeerLink): PeerStream {
     link.connect()
     return this.#getStreams(link).open(label)
   }
 
+  /** Receives a message of the streams protocol. */
   receive(link: PeerLink, message: Uint8Array): void {
     // The link may have ended while this module was loading. An empty message is a probe, which the
     // link has already acknowledged.
@@ -139,13 +86,16 @@ export class Streams {
       return
     }
 
-    this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
+    const isOurs = false
+    this.#owner.features?.extensions.streamShaper?.moved(link, isOurs, message.length)
     this.#getStreams(link).message(message)
   }
 
   count(link: PeerLink): number {
     return this.#links.get(link)?.size ?? 0
   }
+
+  // ---- changes of links, and closing ------------------------------------------------------------
 
   /** Fails the streams of a link that stays open, but has dropped some of their data. */
   abandoned(link: PeerLink): void {
@@ -158,13 +108,13 @@ export class Streams {
     this.#links.delete(link)
 
     if (machine !== undefined && link.isVisible) {
-      this.#ended.set(endedKey(link), machine)
+      this.#endedMachines.set(machineKey(link), machine)
     }
   }
 
   /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
   linkChanged(link: PeerLink): void {
-    if (link.isVisible && !link.isClosed && this.#ended.has(endedKey(link))) {
+    if (link.isVisible && !link.isClosed && this.#endedMachines.has(machineKey(link))) {
       this.#getStreams(link)
     }
   }
@@ -198,15 +148,19 @@ export class Streams {
     this.#links.clear()
   }
 
+  /**
+   * Creates the link's streams on first use, with the machine of an earlier link if there is one.
+   */
   #getStreams(link: PeerLink): LinkStreams {
     const existing = this.#links.get(link)
     if (existing !== undefined) {
       return existing
     }
 
-    const machine = this.#ended.get(endedKey(link))
-    this.#ended.delete(endedKey(link))
+    const machine = this.#endedMachines.get(machineKey(link))
+    this.#endedMachines.delete(machineKey(link))
 
+    // Both ends compare the same two ids, so exactly one of them uses the even stream numbers.
     const even = this.#owner.parts.identity.connectionId < link.connectionId
     const streams = new LinkStreams({ peer: link.id, even, machine }, this.#createListener(link))
     this.#links.set(link, streams)
@@ -226,7 +180,9 @@ export class Streams {
         // One lost message would corrupt every stream on the link, so these messages never time
         // out. Each stream has its own timeout instead.
         await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
-        this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
+
+        const isOurs = true
+        this.#owner.features?.extensions.streamShaper?.moved(link, isOurs, length)
       },
       turn: (share, bytes) =>
         this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
@@ -236,6 +192,8 @@ export class Streams {
       dropped: (reason) => this.#owner.dropped(reason),
     }
   }
+
+  // ---- routing incoming streams -----------------------------------------------------------------
 
   /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
   #opened(stream: PeerStream, from: PeerLink): void {
@@ -252,26 +210,87 @@ export class Streams {
     stream.accept()
     handler(stream, from)
   }
+
+  /**
+   * Passes an incoming stream to its channel, or refuses it if the sender is not allowed to open
+   * it.
+   */
+  async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
+    let incoming: IncomingStream
+
+    try {
+      incoming = await receiveStream(stream, (offer) =>
+        this.#downloads.offered(stream, from, offer),
+      )
+    } catch (error) {
+      if (error instanceof WaypostError) {
+        // The stream failed, and the sender already knows the cause.
+        return
+      }
+
+      this.#owner.dropped('malformed')
+      return stream.refuse('malformed')
+    }
+
+    this.#route(incoming, from)
+  }
+
+  /** Applies the rules of the room that the stream names, or those of the client's own channels. */
+  #route(incoming: IncomingStream, from: PeerLink): void {
+    const { views, links, channels } = this.#owner
+    const { stream } = incoming
+
+    // A blocked peer gets the same refusal as a peer that shares no room with us.
+    if (links.blocked.has(from.id)) {
+      return stream.refuse('not-a-member')
+    }
+
+    // The sender may not have been announced as a member yet. In that case, the room holds the
+    // stream until the announcement.
+    const view = views.get(incoming.room)
+    if (view !== undefined) {
+      return admitContent(
+        view,
+        from,
+        (peer) => passToChannel(view.channels, incoming, peer),
+        (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
+      )
+    }
+
+    // Refuse it if it names a room that we are not in, or if we share no room with the sender.
+    const isForClientChannel = incoming.room === ''
+    if (!isForClientChannel || !from.isVisible) {
+      return stream.refuse('not-a-member')
+    }
+
+    if (lacks(from, DENIED.mail)) {
+      return stream.refuse('not-allowed')
+    }
+
+    passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
+  }
 }
 
-function endedKey({ id, connectionId }: PeerLink): string {
+function machineKey({ id, connectionId }: PeerLink): string {
   return id + connectionId
 }
 
-function createRemote(first: PeerLink, { all }: Links): Remote {
+/** Lets a transfer follow its endpoint, even after the link on which it began has ended. */
+function createRemote(firstLink: PeerLink, links: Links): Remote {
   // After a long absence, an endpoint returns with a new link.
-  let latest = first
-  const link = () => {
-    latest = all.get(first.connectionId) ?? latest
+  let latest = firstLink
+  const currentLink = () => {
+    latest = links.all.get(firstLink.connectionId) ?? latest
     return latest
   }
 
   const probe = async () => {
-    if (!link().isKnown) {
+    // The endpoint is in none of our rooms.
+    if (!currentLink().isKnown) {
       return false
     }
 
-    const sending = link().send('streams', new Uint8Array(), {
+    const sending = currentLink().send('streams', new Uint8Array(), {
       timeoutMs: Number.POSITIVE_INFINITY,
     })
     return sending.then(
@@ -281,8 +300,9 @@ function createRemote(first: PeerLink, { all }: Links): Remote {
   }
 
   return {
-    hasLeft: () => link().hasLeft && !link().isKnown,
+    hasLeft: () => currentLink().hasLeft && !currentLink().isKnown,
     probe,
-    siblings: () => [...all.values()].filter(({ id, isKnown }) => id === first.id && isKnown),
+    siblings: () =>
+      [...links.all.values()].filter(({ id, isKnown }) => id === firstLink.id && isKnown),
   }
 }

@@ -41,6 +41,7 @@ export interface IncomingStream {
   readonly stream: PeerStream
 }
 
+/** The fields that an `IncomingStream` has if it carries a file. */
 export type FilePart = Pick<IncomingStream, 'file' | 'resume'>
 
 export type TransferOwner = Pick<
@@ -48,6 +49,7 @@ export type TransferOwner = Pick<
   'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'
 >
 
+/** Implements `channel.open()`. Resolves when the peer has accepted the stream. */
 export async function openStream(
   owner: TransferOwner,
   channel: string,
@@ -134,14 +136,16 @@ export async function openWithHeader(
  */
 export async function receiveStream(
   stream: PeerStream,
-  offered: (offer: unknown) => Promise<FilePart>,
+  readOffer: (offer: unknown) => Promise<FilePart>,
 ): Promise<IncomingStream> {
   const reader = stream.readable.getReader()
   let bytes = new Uint8Array()
-  let end = HEADER_BYTES_MAX // Until we have read the header's length.
+  let headerEnd = HEADER_BYTES_MAX // Until we have read the header's length.
 
-  while (bytes.length < end) {
-    const chunk = await stream.watch(reader.read(), 'the peer sent no header', true)
+  while (bytes.length < headerEnd) {
+    const chunk = await stream.watch(reader.read(), 'the peer sent no header', {
+      expectsData: true,
+    })
     if (chunk.done) {
       throw new RangeError('the stream has no header')
     }
@@ -150,28 +154,33 @@ export async function receiveStream(
 
     if (bytes.length >= LENGTH_BYTES) {
       const [high = 0, low = 0] = bytes
-      end = LENGTH_BYTES + (high << 8) + low
+      headerEnd = LENGTH_BYTES + (high << 8) + low
     }
 
-    if (end > HEADER_BYTES_MAX || bytes.length > end) {
+    // The opener may send nothing after the header until we have accepted the stream.
+    const hasSentTooMuch = bytes.length > headerEnd
+    if (headerEnd > HEADER_BYTES_MAX || hasSentTooMuch) {
       throw new RangeError('the header is too long')
     }
   }
 
   stream.readable = remainingBytes(reader)
 
-  const [room, channel, file] = decodeCbor(bytes.subarray(LENGTH_BYTES))
+  const [room, channel, offer] = decodeCbor(bytes.subarray(LENGTH_BYTES))
   if (typeof room !== 'string' || typeof channel !== 'string') {
     throw new RangeError('the header names no room and channel')
   }
 
   stream.room = room
-  stream.hasWriteTimeout = file === undefined
-  if (file === undefined) {
+
+  // A file transfer has timeouts of its own.
+  const isPlainStream = offer === undefined
+  stream.hasWriteTimeout = isPlainStream
+  if (isPlainStream) {
     return { room, channel, stream }
   }
 
-  const filePart = await offered(file)
+  const filePart = await readOffer(offer)
   return { room, channel, stream, ...filePart }
 }
 

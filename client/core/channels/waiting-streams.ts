@@ -10,6 +10,7 @@ const WAITING_STREAMS_MAX = 16
 
 /** The part of `Channels` that incoming streams use. */
 export interface StreamChannels<From> {
+  /** Returns undefined if the channel is new, and the peer may not make us create more. */
   admit(name: string, from: From): StreamChannel<From> | undefined
 }
 
@@ -24,6 +25,7 @@ export function passToChannel<From extends Contact>(
   incoming: IncomingStream,
   from: From,
 ): void {
+  // The stream continues a file that the application has already accepted.
   if (incoming.resume) {
     return incoming.resume()
   }
@@ -51,6 +53,7 @@ class WaitingStreams<From> {
    * limits the data that it can buffer.
    */
   receive(incoming: IncomingStream, from: From): void {
+    // Discard cancelled streams first, so that they do not count against the limit.
     this.deliver()
 
     const hasListener = this.#listeners.has(incoming.file ? 'file' : 'stream')

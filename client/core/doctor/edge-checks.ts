@@ -54,6 +54,7 @@ export async function checkEdge(examination: Examination): Promise<Finding> {
 
   const challenge = decodeChallenge(bootstrap.challenge)
   if (challenge !== undefined) {
+    // The challenge contains the edge's time, which we assume was read halfway through the request.
     examination.clockAheadMs = Date.now() - roundTripMs / 2 - challenge.timeMs
   }
 
@@ -120,7 +121,7 @@ export function checkClock({ clockAheadMs }: Examination): Finding {
   return bad(`${skew} Links work, but the DHT rejects records from this device.`, advice)
 }
 
-/** Solves the edge's challenge to get a pass. */
+/** Solves the edge's proof-of-work challenge to get a pass, which admits a device to the edge. */
 export async function checkPass(examination: Examination): Promise<Finding> {
   const { ok, warn, bad } = outcomes('pass', 'Admission')
   const challenge = examination.bootstrap?.challenge ?? ''
@@ -160,13 +161,14 @@ function describeSpeed(challenge: string, elapsedMs: number): string {
     return ''
   }
 
+  // Each puzzle takes 2 ** bits hashes on average.
   const hashesPerMs = Math.round((PROOF_OF_WORK_PUZZLES * 2 ** bits) / elapsedMs)
   return `, at about ${count(hashesPerMs * 1_000)} hashes per second`
 }
 
 /**
- * Checks whether a closed edge lets us in, with a request that needs the same right as joining a
- * room. An `authorize` hook may accept a cookie, so we also try without a token.
+ * Checks whether an edge that requires tokens lets us in, with a request that needs the same right
+ * as joining a room. An `authorize` hook may accept a cookie, so we also try without a token.
  */
 export async function checkToken(examination: Examination): Promise<Findings> {
   const { ok, warn, bad } = outcomes('token', 'Token')

@@ -18,7 +18,7 @@ export interface Platform {
   /** The address of the edge, with a slash at the end. */
   readonly url: URL
   readonly network: string
-  /** A user's token for a closed edge, or an empty string. */
+  /** A user's token for an edge that requires one, or an empty string. */
   readonly token: string
   /** Tells the user how to supply a token. */
   readonly tokenAdvice: string
@@ -53,6 +53,7 @@ export interface Bootstrap {
   readonly access: string
   readonly iceServers: readonly IceServer[]
   readonly relays: readonly { readonly url: string }[]
+  /** True if the edge issues TURN credentials. */
   readonly turn?: boolean
 }
 
@@ -65,6 +66,7 @@ export interface Examination {
   bootstrap?: Bootstrap
   /** How far our clock is ahead of the edge's. */
   clockAheadMs?: number
+  /** Admits this device to the edge. It is the reward for a proof of work. */
   pass?: string
   /** The bearer token with which the edge lets us in: the pass, and any user's token. */
   credentials?: string

@@ -7,6 +7,7 @@ export interface Finding {
   readonly id: string
   readonly title: string
   readonly state: CheckState
+  /** What the check has found, as a sentence for the user. */
   readonly what: string
   readonly advice?: string | undefined
   /** What a deployment should achieve, if the check measures its performance. */
@@ -32,7 +33,10 @@ export function describeVerdict(subject: string, findings: readonly Finding[]): 
   const states = new Map(findings.map(({ id, state }) => [id, state]))
   const hasFailed = (id: string) => states.get(id) === 'bad'
 
-  if (hasFailed('edge') && states.has('socket') && !hasFailed('socket')) {
+  // The most fundamental problem comes first. If a socket gets through although the first request
+  // has failed, the network is not to blame.
+  const hasWorkingSocket = states.has('socket') && !hasFailed('socket')
+  if (hasFailed('edge') && hasWorkingSocket) {
     return `${subject} cannot connect, because the edge refuses it.`
   }
 
@@ -74,7 +78,8 @@ export function shortAddress(address: string): string {
     return `${parts[0]}.${parts[1]}.x.x`
   }
 
-  if (!address.includes(':')) {
+  const isIpv6 = address.includes(':')
+  if (!isIpv6) {
     return address
   }
 
@@ -82,6 +87,7 @@ export function shortAddress(address: string): string {
   return `${address.split(':').slice(0, 2).join(':')}:…`
 }
 
+/** Matches IPv4 and IPv6 addresses. */
 const ADDRESSES = /\b\d{1,3}(?:\.\d{1,3}){3}\b|\b[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}/gi
 
 /** Returns the finding as one line, followed by indented lines for its goal and its advice. */

@@ -46,6 +46,7 @@ export async function request<Body>(
 }
 
 function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
+  // Cloudflare answers in place of the edge when the account has exceeded its plan's limits.
   const planLimit = quotaProblemOfResponse(status, text)
   if (planLimit !== undefined) {
     return { failure: outOfQuota(planLimit) }

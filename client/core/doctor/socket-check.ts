@@ -37,7 +37,7 @@ export async function checkSocket({ platform, identity, pass }: Examination): Pr
     return ok(describeTimes(times))
   }
 
-  if (await hasTunnel(platform.url, path, subprotocols)) {
+  if (await canUseHttpFallback(platform.url, path, subprotocols)) {
     return warn(
       'Blocked. Rooms, mail and the relay use HTTP instead, which is slower.',
       'A proxy or firewall blocks WebSockets. Its administrator can allow them for this address.',
@@ -118,6 +118,7 @@ function timeSocket(httpUrl: URL, subprotocols: string[]): Promise<SocketTimes |
     }
 
     socket.onclose = ({ code }) => {
+      // Only the edge uses these close codes, so the socket did reach it.
       const isRefusedByEdge = code >= CLOSE_CODE_BASE
       end(isRefusedByEdge ? { openMs } : undefined)
     }
@@ -125,10 +126,15 @@ function timeSocket(httpUrl: URL, subprotocols: string[]): Promise<SocketTimes |
 }
 
 /**
- * Tests the HTTP fallback. The test passes if the first event arrives while the tunnel is still
- * open. That does not happen behind a proxy that buffers responses.
+ * Tests the HTTP fallback, a tunnel that delivers a socket's messages as server-sent events. The
+ * test passes if the first event arrives while the response is still open. That does not happen
+ * behind a proxy that buffers responses.
  */
-async function hasTunnel(url: URL, path: string, subprotocols: string[]): Promise<boolean> {
+async function canUseHttpFallback(
+  url: URL,
+  path: string,
+  subprotocols: string[],
+): Promise<boolean> {
   const body = JSON.stringify({ path, subprotocols })
   try {
     const response = await fetch(new URL('v1/tunnels', url), {

@@ -76,7 +76,8 @@ export async function checkTurn(examination: Examination): Promise<Findings> {
     return []
   }
 
-  if (bootstrap.turn !== true && !includesTurn(bootstrap.iceServers)) {
+  const offersTurn = bootstrap.turn === true || includesTurn(bootstrap.iceServers)
+  if (!offersTurn) {
     return withoutTurn(examination.nat)
   }
 
@@ -100,6 +101,7 @@ function includesTurn(servers: readonly IceServer[]): boolean {
   return servers.flatMap(({ urls }) => urls).some((url) => url.startsWith('turn'))
 }
 
+/** The lack of a TURN server deserves a warning only on a network that needs one. */
 function withoutTurn(type: NatType | undefined): Finding {
   if (type === 'symmetric' || type === 'udp-blocked') {
     return turn.warn(

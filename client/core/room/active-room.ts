@@ -1,6 +1,6 @@
-// A room that this client is in. It checks each member's user, creates the links, and passes the
-// room's events on to the application's view. A room that only features have joined has no view,
-// and is hidden from the application.
+// A room that this client is in. It checks each member's user, creates the link (our connection) to
+// each member, and passes the room's events on to the application's view (room-view.ts). A room
+// that only features have joined has no view, and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -30,7 +30,7 @@ const loadPasswords = () => loadCode(() => import('./password-filter.ts'))
 
 export interface ActiveRoomOwner extends ClientServices {
   readonly allRooms: Set<ActiveRoom>
-  /** This must precede any use of the member's access. */
+  /** Checks the member's key against its user. This must precede any use of its access. */
   checkUser(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; abandoned(link: PeerLink): void }
@@ -48,12 +48,15 @@ export interface ActiveRoomOwner extends ClientServices {
 export interface ApplicationView {
   arrived(member: KnownMember): void
   departed(member: KnownMember, departure: Departure): void
+  /** The member has lost its socket, or either of us has reconnected. */
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
   /** The member has sent us something through the relay. */
   receivedRelayed(member: KnownMember): void
+  /** We have a new socket, and the entries of the room's log that we have missed follow. */
   resumed(resumption: Resumption): void
+  /** The next entry of the log in which the edge orders joins, leaves and room-wide messages. */
   logged(entry: LogEntry): void
   receiveUnreliable(member: KnownMember, payload: Uint8Array): void
   /** Resolves when the members that were in the room before us are listed. */
@@ -73,7 +76,7 @@ export interface ApplicationView {
  */
 const FLUSH_TIMEOUT_MS = 1_000
 
-/** Without credentials, we join as a guest. */
+/** Without credentials, we join as a guest, who has no presence and does not get the room key. */
 export interface ActiveRoomOptions extends Partial<RoomConnectionOptions> {
   readonly password?: string | undefined
 }
@@ -85,15 +88,17 @@ export class ActiveRoom {
   readonly membership: Membership
   state: HandleState = 'connecting'
   readonly #owner: ActiveRoomOwner
+  /** Settles when we have entered the room for the first time, or cannot. */
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
   view: ApplicationView | undefined
+  /** Set once `leave` has been called. */
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
   /** Number of `join()` calls that are waiting for us to enter the room. */
   #waitingCalls = 0
-  /** When the password's key was ready. The edge is not contacted before that. */
+  /** When the password's key was derived, or Infinity. The edge is not contacted before that. */
   #passwordReadyAtMs = Number.POSITIVE_INFINITY
 
   constructor(
@@ -126,7 +131,10 @@ export class ActiveRoom {
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
-  /** Starts joining. Later calls do nothing. `hello` is that of an early join. */
+  /**
+   * Starts joining. Later calls do nothing. A *hello* is our first handshake message, which travels
+   * with the join. Pass it if `connect()` has already begun this join with one.
+   */
   start(hello?: Promise<Hello>): void {
     if (this.#isStarted) {
       return
@@ -164,7 +172,19 @@ export class ActiveRoom {
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     const { machine, listener } = this.connection
+
+    // In a room with a password, only those who have proved that they know it count.
     return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
+  }
+
+  get status(): RoomStatus {
+    const { name, state, members, connection } = this
+    return {
+      name,
+      state,
+      peers: members.length,
+      waitingBytes: connection.machine.outgoing.waitingBytes,
+    }
   }
 
   /**
@@ -177,7 +197,9 @@ export class ActiveRoom {
 
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
       if (reason === 'timeout' && this.state === 'connected') {
-        resolve() // The members whose presence is still missing will cause `join` events.
+        // We are in the room, and were only waiting for the presence of some members. They will
+        // cause `join` events instead.
+        resolve()
       } else if (reason === 'timeout') {
         reject(this.#timeoutError(timeoutMs))
       } else {
@@ -200,12 +222,17 @@ export class ActiveRoom {
     return promise
   }
 
+  /**
+   * Blames the step that took the time: the other members, deriving the password's key, or the
+   * edge.
+   */
   #timeoutError(timeoutMs: number): WaypostError {
     const { listener, problem, edge } = this.connection
     if (listener.delayError) {
       return listener.delayError
     }
 
+    // This is also true if the key is still not ready.
     const hasEdgeHadLittleTime = nowMs() - this.#passwordReadyAtMs < timeoutMs / 2
     if (this.password && !problem && hasEdgeHadLittleTime) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
@@ -213,6 +240,8 @@ export class ActiveRoom {
 
     return roomErrorOf('unreachable', this.name, problem, edge)
   }
+
+  // ---- leaving ----------------------------------------------------------------------------------
 
   /**
    * Leaves the room once our last messages have been delivered and `sending` has settled, or after
@@ -247,23 +276,13 @@ export class ActiveRoom {
     this.connection.dispatch({ kind: 'leave' })
   }
 
-  get status(): RoomStatus {
-    const { name, state, members, connection } = this
-    return {
-      name,
-      state,
-      peers: members.length,
-      waitingBytes: connection.machine.outgoing.waitingBytes,
-    }
-  }
-
   // ---- events of the connection -----------------------------------------------------------------
 
   #createListener(): RoomListener {
     const { links, dropped } = this.#owner
 
     return {
-      entered: (again) => this.#entered(again),
+      entered: (isReconnect) => this.#entered(isReconnect),
       interrupted: () => this.#interrupted(),
       arrived: (member, hello) => this.#arrived(member, hello),
       departed: (member, departure) => this.#departed(member, departure),
@@ -284,14 +303,15 @@ export class ActiveRoom {
     }
   }
 
-  #entered(again: boolean): void {
-    if (!again && this.password === undefined && this.#needsPassword()) {
+  #entered(isReconnect: boolean): void {
+    const isFirstJoinWithoutPassword = !isReconnect && this.password === undefined
+    if (isFirstJoinWithoutPassword && this.#needsPassword()) {
       return this.fail(wrongPasswordError(this.name))
     }
 
     const { links } = this.#owner
     links.roomChanged()
-    if (!again && !this.isHidden) {
+    if (!isReconnect && !this.isHidden) {
       links.connectAll(this.members)
     }
 
@@ -313,6 +333,7 @@ export class ActiveRoom {
   }
 
   #interrupted(): void {
+    // Now that the socket is gone, this leaves instead of reconnecting.
     if (this.#isReplaced) {
       this.markReplaced()
     }
@@ -347,6 +368,7 @@ export class ActiveRoom {
       link.hasLeft = departure !== 'timeout'
     }
 
+    // The edge has removed the member. A direct connection would outlive that, so we close it.
     if (departure === 'revoked') {
       link?.closeDirect()
     }
@@ -355,6 +377,10 @@ export class ActiveRoom {
     this.view?.departed(member, departure)
   }
 
+  /**
+   * `relay` carries a link's encrypted traffic, `signal` its WebRTC negotiation, and `broadcast` an
+   * unreliable message to the whole room.
+   */
   #received(as: 'relay' | 'signal' | 'broadcast', member: KnownMember, payload: Uint8Array): void {
     const link = this.#owner.links.all.get(member.connectionId)
     if (as === 'relay') {
@@ -385,6 +411,7 @@ export class ActiveRoom {
     this.view?.delivery.end(error)
     this.#setState('closed', reason === 'left' ? undefined : error)
 
+    // The room has ended without `leave`, which would have closed its streams.
     if (this.view && !this.#leaving) {
       void this.#owner.streams?.closeRoom(this.name)
     }

@@ -1,6 +1,7 @@
-// Stands in for a room's `KeySession`, which seals and opens room-wide messages and presence. That
-// session can start only when we have entered the room. Calls that come earlier are queued here,
-// and keep their order.
+// Stands in for a room's `KeySession`, which *seals* (encrypts and signs) room-wide messages and
+// presence with the room's shared key, and *opens* those of others. That session can start only
+// when we have entered the room. Calls that come earlier are queued here, and keep their order.
+// Each call notes the time and the room's log at once, because both may have changed when it runs.
 
 import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
@@ -39,7 +40,7 @@ export class DeferredKeySession {
    * becomes a holder of the key, so the application must be told about it.
    */
   update(member: KeyMember): void {
-    const placement = this.#toPlacement(member, member.attendance === 'present')
+    const placement = this.#toPlacement(member, { isReachable: member.attendance === 'present' })
     this.#run((session) => session?.update(member, placement))
   }
 
@@ -50,10 +51,12 @@ export class DeferredKeySession {
     if (!isGuest(member)) {
       this.#run((session) => session?.left(member, isRevoked, atMs))
     } else if (isRevoked) {
-      this.outsiderRevoked() // It may still hold the key from an earlier join.
+      // A guest gets no key, but it may still hold one from an earlier join as a full member.
+      this.outsiderRevoked()
     }
   }
 
+  /** The edge has revoked the access of someone who is not a member now, but may hold the key. */
   outsiderRevoked(): void {
     this.#run((session) => session?.outsiderRevoked())
   }
@@ -61,7 +64,7 @@ export class DeferredKeySession {
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
   entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
     const atMs = nowMs()
-    const placement = this.#toPlacement(self, true)
+    const placement = this.#toPlacement(self, { isReachable: true })
     this.#run((session) => session?.entered(placement, continuity, atMs))
 
     if (!this.#isStarting) {
@@ -70,11 +73,13 @@ export class DeferredKeySession {
     }
   }
 
+  /** We have lost our socket to the room. */
   interrupted(): void {
     const atMs = nowMs()
     this.#run((session) => session?.interrupted(atMs))
   }
 
+  /** Our epoch record, which announces a new key, has this position in the room's log. */
   recordAppended(position: number): void {
     const at = { log: this.#port.logId(), index: position }
     this.#run((session) => session?.recordAppended(at))
@@ -86,6 +91,7 @@ export class DeferredKeySession {
    * aborted, and for an unreliable frame that would have to wait.
    */
   seal(content: FrameContent, options: SealOptions = {}): Promise<Uint8Array | undefined> {
+    // An unreliable frame is dropped rather than delayed.
     if (this.#session === undefined && content.kind === 'unreliable') {
       return Promise.resolve(undefined)
     }
@@ -129,7 +135,7 @@ export class DeferredKeySession {
 
   #toPlacement(
     member: Pick<KeyMember, 'address' | 'joinPosition'>,
-    isReachable: boolean,
+    { isReachable }: { isReachable: boolean },
   ): Placement {
     const { address, joinPosition } = member
     return { address, joinPosition, log: this.#port.logId(), isReachable }

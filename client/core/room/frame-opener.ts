@@ -3,6 +3,9 @@
 // A frame's signature is checked first, so that only its real sender can make us fetch a key. Each
 // kind then waits differently. Reliable frames queue up per sender. Of a sender's presence frames,
 // only the newest one waits. Unreliable frames never wait for a key.
+//
+// An *epoch record* is a frame in the room's log that announces a new key. The key machine
+// (protocol/core/room/key/machine.ts) finds or fetches the key for each frame.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
@@ -35,12 +38,15 @@ import type { KeyMember } from './key-session-types.ts'
 const FRAME_OVERHEAD_BYTES = 1_024
 
 interface Sender {
+  /** The name by which the key machine knows the member. */
   readonly hash: string
   readonly peerId: string
   /** Undefined if the member's credentials do not belong to its id. */
   readonly verifier: Promise<CompactVerifier | undefined>
+  /** Opens the sender's reliable frames in their order of arrival. */
   readonly reliable: SerialQueue
   isOpeningPresence: boolean
+  /** The newest presence frame that arrived while another was being opened. */
   nextPresence?: { readonly frame: Frame; resolve(result: PendingResult): void } | undefined
 }
 
@@ -56,12 +62,13 @@ export class FrameOpener {
   /** Keeps the epoch records, including ours, in the order of the log while they are verified. */
   readonly #records = new SerialQueue()
   /** The callbacks of the frames that wait for a key, by token. */
-  readonly #lookups = new Map<number, (key: FrameKey | KeyFailure) => void>()
+  readonly #keyWaiters = new Map<number, (key: FrameKey | KeyFailure) => void>()
   /** All connections of a peer share one limit, including those that have left. */
   readonly #waitingBytesByPeer = new Map<string, number>()
   #lastToken = 0
   #waitingBytes = 0
-  #unreliableFrames = 0
+  /** The number of unreliable frames whose signature is being checked. */
+  #verifyingUnreliable = 0
   #isClosed = false
 
   constructor(suite: Suite, cipher: FrameCipher, dispatch: (input: RoomKeyInput) => void) {
@@ -70,6 +77,7 @@ export class FrameOpener {
     this.#dispatch = dispatch
   }
 
+  /** `at` is the frame's position in the room's log, if it came from there. */
   async open(
     member: KeyMember,
     hash: string,
@@ -85,31 +93,34 @@ export class FrameOpener {
     const sender = this.#getSender(member, hash)
     switch (frame.header.kind) {
       case 'reliable':
-        return this.#withinLimit(sender, bytes.length, () => this.#openReliable(sender, frame))
+        return this.#openWithinLimit(sender, bytes.length, () => this.#openReliable(sender, frame))
       case 'presence':
         return this.#openPresence(sender, frame)
       case 'unreliable':
         return this.#openUnreliable(sender, frame)
       case 'epoch':
+        // An epoch record is valid only as an entry of the log.
         return at === undefined
           ? dropped('unexpected')
-          : this.#withinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, at))
+          : this.#openWithinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, at))
     }
   }
 
+  /** Reports our own epoch record to the machine, after the earlier records of others. */
   ownRecordLogged(at: LogPosition): void {
     void this.#records.run(() => this.#dispatch({ kind: 'ownRecord', at }))
   }
 
+  /** Receives the machine's answer to the request that `#decrypt` made with this token. */
   keyChosen(token: number, key: FrameKey | KeyFailure): void {
-    const callback = this.#lookups.get(token)
-    this.#lookups.delete(token)
+    const callback = this.#keyWaiters.get(token)
+    this.#keyWaiters.delete(token)
     callback?.(key)
   }
 
   close(): void {
     this.#isClosed = true
-    for (const token of this.#lookups.keys()) {
+    for (const token of this.#keyWaiters.keys()) {
       this.keyChosen(token, 'key-unavailable')
     }
   }
@@ -127,12 +138,18 @@ export class FrameOpener {
     return sender
   }
 
-  async #withinLimit(
+  /**
+   * Counts the frame against the memory limits while `open` runs, or drops it if it does not fit.
+   */
+  async #openWithinLimit(
     sender: Sender,
     length: number,
     open: () => PendingResult,
   ): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
+
+    // When the room's limit is reached, each peer keeps a small allowance, so that a few senders
+    // cannot shut out all others.
     const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
     const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_PEER : WAITING_BYTES_PER_PEER
     const peerBytes = this.#waitingBytesByPeer.get(sender.peerId) ?? 0
@@ -162,6 +179,8 @@ export class FrameOpener {
 
   #openReliable(sender: Sender, frame: Frame): Promise<OpenResult> {
     const arrivedAtMs = nowMs()
+
+    // Signatures are checked concurrently, and only the decryption waits for earlier frames.
     const verifying = this.#verify(sender, frame)
 
     return sender.reliable.run(async () => {
@@ -172,6 +191,7 @@ export class FrameOpener {
 
   async #openPresence(sender: Sender, frame: Frame): Promise<OpenResult> {
     if (sender.isOpeningPresence) {
+      // Presence is a complete state, so this frame replaces an older one that is still waiting.
       sender.nextPresence?.resolve(dropped('passed'))
       return new Promise((resolve) => {
         sender.nextPresence = { frame, resolve }
@@ -192,13 +212,13 @@ export class FrameOpener {
   }
 
   async #openUnreliable(sender: Sender, frame: Frame): Promise<OpenResult> {
-    if (this.#unreliableFrames >= UNRELIABLE_FRAMES_MAX) {
+    if (this.#verifyingUnreliable >= UNRELIABLE_FRAMES_MAX) {
       return dropped('overloaded')
     }
 
-    this.#unreliableFrames += 1
+    this.#verifyingUnreliable += 1
     const isSigned = await this.#verify(sender, frame)
-    this.#unreliableFrames -= 1
+    this.#verifyingUnreliable -= 1
 
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }
@@ -242,7 +262,7 @@ export class FrameOpener {
 
     return new Promise((resolve) => {
       const token = ++this.#lastToken
-      this.#lookups.set(token, (key) => resolve(decryptWith(key)))
+      this.#keyWaiters.set(token, (key) => resolve(decryptWith(key)))
 
       const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
       this.#dispatch({ kind: 'open', ...lookup })

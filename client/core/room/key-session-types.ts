@@ -1,4 +1,6 @@
-// The types that a room's key session (key-session.ts) shares with its callers.
+// The types that a room's key session (key-session.ts) shares with its callers. The session manages
+// the key with which members encrypt what they send to the whole room. Each new key begins an
+// *epoch*, and is announced by an *epoch record* in the log that the edge keeps for the room.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -27,6 +29,7 @@ export interface KeySessionPort {
   appendNotice(frame: Uint8Array): void
   /** Our presence must be sealed again, because its key is many epochs old. */
   resealPresence(): void
+  /** Identifies the current log. A restart of the edge begins another. */
   logId(): number
 }
 
@@ -44,8 +47,11 @@ export type KeyMember = Pick<
 
 /** Where a member was in the room when an event happened. */
 export interface Placement {
+  /** The number by which the edge addresses the member. */
   readonly address: number
+  /** The id of the log to which `joinPosition` refers. */
   readonly log: number
+  /** The index of the member's join in that log. */
   readonly joinPosition: number
   readonly isReachable: boolean
 }

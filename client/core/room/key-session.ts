@@ -1,5 +1,9 @@
-// The host of a room's key machine (protocol/core/room/key/machine.ts). It carries the machine's
-// messages over links, and runs the cryptography for which the machine chooses the keys.
+// Runs a room's key machine (protocol/core/room/key/machine.ts), which manages the key that all
+// members share. To *seal* a frame is to encrypt and sign it, and to *open* one is the reverse. The
+// machine only chooses keys. This class runs the cryptography, and carries the machine's requests
+// for keys, and its answers, over the links to other members.
+//
+// Callers use deferred-key-session.ts, which documents the public methods.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -53,19 +57,23 @@ export class KeySession {
   readonly #owner: ClientServices
   readonly #port: KeySessionPort
   readonly #room: string
-  readonly #self: string
+  readonly #selfHash: string
   readonly #machine: RoomKeyMachine
   readonly #runner: MachineRunner<RoomKeyInput, RoomKeyEffect>
   readonly #cipher: FrameCipher
   readonly #opener: FrameOpener
+  /** The machine knows each member by a hash of its ids and credentials. This caches them. */
   readonly #hashes = new WeakMap<KeyMember, string>()
   readonly #sealQueues = {
     reliable: new SerialQueue(),
     unreliable: new SerialQueue(),
     presence: new SerialQueue(),
   }
-  /** The callbacks of the frames that wait for a key to be sealed with, by token. */
-  readonly #sealing = new Map<number, (choice?: SealWith) => void>()
+  /**
+   * The callbacks of the frames that wait for a key to be sealed with, by token. Calling one
+   * without a choice cancels its frame.
+   */
+  readonly #keyWaiters = new Map<number, (choice?: SealWith) => void>()
   /** Cancels the messages that are still on their way when the room closes. */
   readonly #closing = new AbortController()
   #lastToken = 0
@@ -74,16 +82,22 @@ export class KeySession {
     const { suite, identity, network } = owner.parts
     const { name, credentials, passwordKey } = membership
     const tag = roomTag(network, name)
-    const self = memberHash({ peer: identity.bytes, session: identity.session, credentials })
+    const selfHash = memberHash({ peer: identity.bytes, session: identity.session, credentials })
     const randomSecret = () => suite.random(SECRET_BYTES)
 
     this.#owner = owner
     this.#port = port
     this.#room = name
-    this.#self = self
-    this.#machine = new RoomKeyMachine({ tag, self, random: Math.random, randomSecret })
+    this.#selfHash = selfHash
+    this.#machine = new RoomKeyMachine({ tag, self: selfHash, random: Math.random, randomSecret })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#cipher = new FrameCipher({ suite, tag, self, identity: identity.key, passwordKey })
+    this.#cipher = new FrameCipher({
+      suite,
+      tag,
+      self: selfHash,
+      identity: identity.key,
+      passwordKey,
+    })
     this.#opener = new FrameOpener(suite, this.#cipher, (input) => this.#runner.dispatch(input))
   }
 
@@ -103,7 +117,7 @@ export class KeySession {
   }
 
   entered(placement: Placement, continuity: Continuity, atMs: number): void {
-    const self = toMemberEntry(this.#self, this.#owner.parts.identity, placement)
+    const self = toMemberEntry(this.#selfHash, this.#owner.parts.identity, placement)
     this.#runner.dispatch({ kind: 'entered', self, continuity, atMs })
   }
 
@@ -143,6 +157,10 @@ export class KeySession {
     })
   }
 
+  /**
+   * Appends an empty frame that tells members that one of our messages is lost. It is sealed with a
+   * random key that nobody has, because only its signed header matters.
+   */
   async reportLoss(stream: number, counter: number): Promise<void> {
     const key = { id: NO_KEY, secret: this.#owner.parts.suite.random(SECRET_BYTES) }
     const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
@@ -151,6 +169,7 @@ export class KeySession {
     this.#port.appendNotice(notice)
   }
 
+  /** True if the key with which the frame was sealed may still be used. */
   #isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
     const keyId = readFrame(frame)?.header.keyId
     return (
@@ -169,11 +188,11 @@ export class KeySession {
     const sealed = Promise.withResolvers<Uint8Array | undefined>()
     const cancel = () => {
       this.#runner.dispatch({ kind: 'cancelSeal', token })
-      this.#sealing.get(token)?.()
+      this.#keyWaiters.get(token)?.()
     }
 
-    this.#sealing.set(token, (choice) => {
-      this.#sealing.delete(token)
+    this.#keyWaiters.set(token, (choice) => {
+      this.#keyWaiters.delete(token)
       signal?.removeEventListener('abort', cancel)
       sealed.resolve(choice?.key && this.#cipher.seal(choice.key, content, choice.seen))
     })
@@ -191,6 +210,7 @@ export class KeySession {
     const endpoint = endpointKey(from)
     const sender = this.#machine.memberAt(endpoint)
 
+    // The machine judges every request itself, but takes answers only from members that it knows.
     if (message === undefined) {
       this.#owner.dropped('malformed')
     } else if (message.kind === 'request') {
@@ -208,7 +228,8 @@ export class KeySession {
     const link = this.#owner.links.all.get(parseConnectionId(endpoint))
 
     // A malicious edge may have given the member's connection id to another peer in another room.
-    if (link === undefined || endpointKey(link) !== endpoint) {
+    const isLinkToMember = link !== undefined && endpointKey(link) === endpoint
+    if (!isLinkToMember) {
       return false
     }
 
@@ -225,6 +246,8 @@ export class KeySession {
       return false
     }
   }
+
+  // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: RoomKeyEffect): void {
     switch (effect.kind) {
@@ -248,13 +271,13 @@ export class KeySession {
         return this.#opener.keyChosen(effect.token, effect.key)
 
       case 'sealWith':
-        return this.#sealing.get(effect.token)?.(effect)
+        return this.#keyWaiters.get(effect.token)?.(effect)
 
       case 'resealPresence':
         return this.#port.resealPresence()
 
       case 'measure':
-        void this.#measure()
+        void this.#measureCryptoDelay()
         return
 
       case 'drop':
@@ -268,8 +291,11 @@ export class KeySession {
     }
   }
 
-  /** The result includes the time that the operation spent waiting behind others. */
-  async #measure(): Promise<void> {
+  /**
+   * Times a trivial operation, to tell the machine how busy this device's cryptography is. The
+   * result includes the time that the operation spent waiting behind others.
+   */
+  async #measureCryptoDelay(): Promise<void> {
     const startedAtMs = nowMs()
     await this.#owner.parts.suite.hash.sha256(new Uint8Array())
     this.#runner.dispatch({ kind: 'measured', operationMs: nowMs() - startedAtMs })
@@ -280,7 +306,7 @@ export class KeySession {
     this.#closing.abort()
     this.#opener.close()
 
-    for (const settle of this.#sealing.values()) {
+    for (const settle of this.#keyWaiters.values()) {
       settle()
     }
   }

@@ -1,14 +1,18 @@
 // Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects
 // them to the links, to the room's log and to the promises that senders wait for.
+//
+// The outbox numbers our reliable messages, and the inbox puts those of others in order. A
+// *room-wide* message reaches a member as a *copy* over its link, or as an encrypted *frame* in the
+// log that the edge keeps. A *stream* here is the sequence of one priority's messages, and `member`
+// is a connection id.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import {
-  type InboxEffect,
-  type InboxInput,
+import type {
+  InboxEffect,
+  InboxInput,
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
@@ -22,11 +26,7 @@ import {
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
-import {
-  type Handover,
-  type LinkMessage,
-  newHandover,
-} from '../../../protocol/core/room/delivery/outbox-state.ts'
+import type { LinkMessage } from '../../../protocol/core/room/delivery/outbox-state.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
@@ -34,18 +34,17 @@ import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import { endpointKey, parseConnectionId } from './endpoint-key.ts'
+import type { FormerRoom, FormerRooms } from './former-rooms.ts'
 import type { RoomConnection } from './room-connection.ts'
 import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
-
-/** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
-const FORMER_ROOMS_MAX = 16
 
 export interface DeliveryListener {
   /**
    * Receives a message once all earlier messages from its sender have been delivered or skipped.
    */
   deliver(message: ReceivedMessage): void
+  /** Messages from this member were lost. */
   missed(connectionId: string): void
   /** Returns our presence as a channel message. */
   encodePresence(): Uint8Array
@@ -61,33 +60,6 @@ interface PendingSend {
   via?: Via
 }
 
-interface FormerRoom {
-  handover: Handover
-  readonly inbox: RoomInbox<ReceivedMessage>
-}
-
-/**
- * Members may not notice that we left and joined again, so message numbers in both directions
- * continue from where they stopped.
- */
-export class FormerRooms {
-  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
-    this.#floor = Math.max(this.#floor, ...handover.streams.map(({ count }) => count))
-  })
-  /** An upper bound on the message numbers used in rooms that have been evicted from `#rooms`. */
-  #floor = 0
-
-  take(room: string, connectionId: string): FormerRoom {
-    const former = this.#rooms.get(room)
-    this.#rooms.delete(room)
-    return former ?? { handover: newHandover(this.#floor), inbox: new RoomInbox(connectionId) }
-  }
-
-  store(room: string, former: FormerRoom): void {
-    this.#rooms.set(room, former)
-  }
-}
-
 export class MessageDelivery {
   readonly #connection: RoomConnection
   readonly #frames: SealedFrames
@@ -98,17 +70,18 @@ export class MessageDelivery {
   readonly #inboxMachine: RoomInbox<ReceivedMessage>
   readonly #outbox: MachineRunner<OutboxInput, OutboxEffect>
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
+  /** The sends whose callers are waiting, by the token that the outbox knows them by. */
   readonly #pending = new Map<number, PendingSend>()
   /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
   /** Aborts the frames that are waiting for a key. */
-  #seals = new AbortController()
+  #sealAborter = new AbortController()
   /** Set while we are leaving, and wait for the outbox to become idle. */
   #onIdle: (() => void) | undefined
   /** What we stored for our next join of this room when we stopped receiving. */
-  #stored: FormerRoom | undefined
+  #storedForRejoin: FormerRoom | undefined
   #lastToken = 0
   #hasEnded = false
 
@@ -136,7 +109,7 @@ export class MessageDelivery {
 
   added({ connectionId, credentials }: KnownMember): void {
     // The credentials contain a number that the member draws for each join.
-    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
+    this.#dispatchToOutbox({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
   }
 
   /** Stops sending to the member. */
@@ -144,10 +117,10 @@ export class MessageDelivery {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
     if (this.#connection.machine.state === 'ended') {
-      this.#dispatch({ kind: 'online', isOnline: false })
+      this.#dispatchToOutbox({ kind: 'online', isOnline: false })
     }
 
-    this.#dispatch({ kind: 'removed', member, hasTimedOut })
+    this.#dispatchToOutbox({ kind: 'removed', member, hasTimedOut })
   }
 
   /** Stops expecting messages from the member. */
@@ -155,6 +128,7 @@ export class MessageDelivery {
     this.#inbox.dispatch({ kind: 'removed', sender: endpointKey(member), isBlocked })
   }
 
+  /** A blocked member still holds the room key, so the outbox must know whether there are any. */
   setBlocked(member: string, isBlocked: boolean): void {
     const hadBlocked = this.#blocked.size > 0
     if (isBlocked) {
@@ -165,26 +139,29 @@ export class MessageDelivery {
 
     const hasBlocked = this.#blocked.size > 0
     if (hasBlocked !== hadBlocked) {
-      this.#dispatch({ kind: 'blockedChanged', hasBlocked })
+      this.#dispatchToOutbox({ kind: 'blockedChanged', hasBlocked })
     }
   }
 
   setOnline(isOnline: boolean): void {
-    this.#dispatch({ kind: 'online', isOnline })
+    this.#dispatchToOutbox({ kind: 'online', isOnline })
     this.#inbox.dispatch({ kind: 'online', isOnline })
   }
 
+  /** We could not read a part of the log. */
   logGap(): void {
     this.#inbox.dispatch({ kind: 'logGap' })
   }
 
+  /** The log has the frame with this id. */
   appended(append: number): void {
-    this.#dispatch({ kind: 'appended', append })
+    this.#dispatchToOutbox({ kind: 'appended', append })
   }
 
+  /** The edge has dropped something that we sent, so the outbox repeats its unconfirmed frames. */
   throttled(): void {
     this.#frames.forgetAppends()
-    this.#dispatch({ kind: 'throttled' })
+    this.#dispatchToOutbox({ kind: 'throttled' })
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -197,14 +174,15 @@ export class MessageDelivery {
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
     const { token, stream, sending } = this.#beginSend(options)
     if (to !== undefined) {
-      this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
+      // The link applies the timeout and the signal to such a message.
+      this.#dispatchToOutbox({ kind: 'sendTo', member: to, token, stream, data })
       return sending
     }
 
-    this.#dispatch({ kind: 'sendAll', token, stream, data })
+    this.#dispatchToOutbox({ kind: 'sendAll', token, stream, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
       this.#takePending(token)?.reject(error)
-      this.#dispatch({ kind: 'cancel', token })
+      this.#dispatchToOutbox({ kind: 'cancel', token })
     })
 
     return this.#track(sending).finally(cancelDeadline)
@@ -239,7 +217,7 @@ export class MessageDelivery {
     return sending
   }
 
-  #dispatch(input: OutboxInput): void {
+  #dispatchToOutbox(input: OutboxInput): void {
     this.#outbox.dispatch(input)
     if (this.#onIdle !== undefined && this.#outboxMachine.isIdle) {
       this.#onIdle()
@@ -256,8 +234,8 @@ export class MessageDelivery {
       case 'reportLoss':
         return this.#frames.keys.reportLoss(effect.stream, effect.number)
       case 'cancelSeals':
-        this.#seals.abort()
-        this.#seals = new AbortController()
+        this.#sealAborter.abort()
+        this.#sealAborter = new AbortController()
         return
       case 'append':
         return this.#frames.append(effect.append, effect.frame)
@@ -266,9 +244,10 @@ export class MessageDelivery {
     }
   }
 
+  /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
   async #seal(request: SealRequest): Promise<void> {
     const { append, stream, number, withoutFormerMembers } = request
-    const { signal } = this.#seals
+    const { signal } = this.#sealAborter
     const presence = request.isIntroduction ? this.#listener.encodePresence() : undefined
     const plaintext = encodeLogged({ ...request, presence })
 
@@ -277,10 +256,15 @@ export class MessageDelivery {
     const content = { kind: 'reliable', stream, counter: number, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
-      this.#dispatch({ kind: 'sealed', append, frame })
+      this.#dispatchToOutbox({ kind: 'sealed', append, frame })
     }
   }
 
+  /**
+   * Sends a copy of a room-wide message, or a message to one member, and tells the outbox how that
+   * went. The link's result settles a message to one member. A room-wide one is settled by the
+   * outbox.
+   */
   #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
     const { member, token, stream, isRoomWide } = message
 
@@ -297,8 +281,8 @@ export class MessageDelivery {
     }
     const sending = sendOverLink(links, member, 'control', bytes, options)
 
-    const settled = (outcome: LinkOutcome) =>
-      this.#dispatch({ kind: 'linkSettled', message, outcome })
+    const reportToOutbox = (outcome: LinkOutcome) =>
+      this.#dispatchToOutbox({ kind: 'linkSettled', message, outcome })
     this.#track(sending).then(
       (via) => {
         if (isRoomWide && pending !== undefined) {
@@ -307,14 +291,14 @@ export class MessageDelivery {
           pending?.resolve(via)
         }
 
-        settled('delivered')
+        reportToOutbox('delivered')
       },
       (error: WaypostError) => {
         if (pending !== undefined) {
           pending.error = error
         }
 
-        settled(toLinkOutcome(error))
+        reportToOutbox(toLinkOutcome(error))
 
         if (!isRoomWide) {
           pending?.reject(error)
@@ -347,11 +331,14 @@ export class MessageDelivery {
 
   receiveByLink(message: ReceivedMessage): void {
     const { position, handling } = message
+
+    // A message without a position, such as a reply, has no order to keep.
     if (position === undefined) {
       return this.#listener.deliver(message)
     }
 
-    if (handling === UNACKNOWLEDGED) {
+    const isDatagram = handling === UNACKNOWLEDGED
+    if (isDatagram) {
       // A datagram counts against no window, so nothing would limit how many wait in the inbox.
       return this.#client.dropped('malformed')
     }
@@ -360,19 +347,22 @@ export class MessageDelivery {
     this.#inbox.dispatch({ kind: 'linkMessage', sender, position, message })
   }
 
+  /** Receives a decrypted frame from the log. */
   receiveLogged(from: Endpoint, frame: FrameContent, logged: LoggedMessage): void {
-    const { stream, counter: number, plaintext } = frame
-    if (!isStream(stream) || logged.previous > number) {
+    const { stream, counter, plaintext } = frame
+    const followsLaterMessage = logged.previous > counter
+    if (!isStream(stream) || followsLaterMessage) {
       return this.#client.dropped('malformed')
     }
 
+    // A frame without data is a placeholder, which tells us to wait for the copy over the link.
     const message = logged.data && this.#readChannelMessage(from, logged.data)
-    const position = { kind: 'roomWide', stream, number, isFirst: false } as const
+    const position = { kind: 'roomWide', stream, number: counter, isFirst: false } as const
     this.#inbox.dispatch({
       kind: 'frame',
       sender: endpointKey(from),
       stream,
-      number,
+      number: counter,
       previous: logged.previous,
       byLink: logged.byLink,
       message: message && { ...message, position },
@@ -387,10 +377,11 @@ export class MessageDelivery {
     }
   }
 
-  skipUnreadable(from: Endpoint, { stream, counter: number }: FrameLabel, isForUs: boolean): void {
+  /** We have no key for a frame. That is a loss only if it was meant for us. */
+  skipUnreadable(from: Endpoint, { stream, counter }: FrameLabel, isForUs: boolean): void {
     if (isStream(stream)) {
       const sender = endpointKey(from)
-      this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number, isForUs })
+      this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number: counter, isForUs })
     }
   }
 
@@ -409,8 +400,10 @@ export class MessageDelivery {
       case 'deliver':
         return this.#listener.deliver(effect.message)
       case 'repeat':
+        // We have had this message before, so we only acknowledge it.
         return effect.message.handling.finish()
       case 'overtaken':
+        // We had stopped waiting for this message, and delivering it now would break the order.
         return reject(this.#client, effect.message, 'unwanted')
       case 'missed':
         return this.#listener.missed(parseConnectionId(effect.sender))
@@ -426,7 +419,7 @@ export class MessageDelivery {
   async flush(): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve
-      this.#dispatch({ kind: 'closing' })
+      this.#dispatchToOutbox({ kind: 'closing' })
     })
 
     while (this.#unfinished.size > 0 && !this.#hasEnded) {
@@ -434,11 +427,12 @@ export class MessageDelivery {
     }
   }
 
+  /** Closes the inbox, and stores the message numbers in case we join this room again. */
   stopReceiving(): void {
     this.#inbox.dispatch({ kind: 'close' })
     this.#inbox.stop()
-    this.#stored = { handover: this.#outboxMachine.handOver(), inbox: this.#inboxMachine }
-    this.#formerRooms.store(this.#connection.name, this.#stored)
+    this.#storedForRejoin = { handover: this.#outboxMachine.handOver(), inbox: this.#inboxMachine }
+    this.#formerRooms.store(this.#connection.name, this.#storedForRejoin)
   }
 
   /** Called when the room's socket has closed permanently. */
@@ -448,9 +442,9 @@ export class MessageDelivery {
     this.#frames.keys.close()
     this.#onIdle?.()
 
-    if (this.#stored !== undefined) {
+    if (this.#storedForRejoin !== undefined) {
       // Our next join need not repeat what has been confirmed since we began to leave.
-      this.#stored.handover = this.#outboxMachine.handOver()
+      this.#storedForRejoin.handover = this.#outboxMachine.handOver()
     }
 
     for (const { reject } of this.#pending.values()) {

@@ -2,6 +2,10 @@
 // hides every member whose credentials lack a proof of our password. A hidden member gets neither a
 // link through this room nor its key. protocol/core/room/password/machine.ts decides whether we
 // enter the room ourselves, and when a member's link may be used.
+//
+// There are two proofs. The *password proof* is part of a member's credentials, and makes it
+// visible. The *link proof* is exchanged by two members, and shows that each knows the password
+// now, before their link (the connection between them) carries anything for this room.
 
 import { concat, nameOf } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -98,6 +102,9 @@ class PasswordFilter implements RoomListener {
     this.#self = { peer, session, credentials: room.membership.credentials }
   }
 
+  /**
+   * If we are in the room at the edge and the join still times out, it was waiting for the members.
+   */
   get delayError(): WaypostError | undefined {
     const { machine, name } = this.#room.connection
     if (machine.state !== 'joined') {
@@ -107,6 +114,7 @@ class PasswordFilter implements RoomListener {
     return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
   }
 
+  /** If the link may not be used yet, this also starts the exchange of link proofs. */
   permitsLink(member: string): boolean {
     const isPermitted = this.#machine.permitsLink(member)
     if (!isPermitted) {
@@ -116,18 +124,22 @@ class PasswordFilter implements RoomListener {
     return isPermitted
   }
 
+  // ---- events of the connection -----------------------------------------------------------------
+
   resumed(resumption: Resumption): void {
     this.#listener.resumed?.(resumption)
   }
 
   logged(entry: LogEntry): void {
-    if (!('member' in entry) || this.proven.has(entry.member)) {
+    const isVisible = !('member' in entry) || this.proven.has(entry.member)
+    if (isVisible) {
       this.#listener.logged?.(entry)
     } else if (entry.kind === 'frame') {
       this.dropped('not-a-member')
     }
   }
 
+  /** The listener is not told yet. The machine first decides whether our password is the room's. */
   entered(): void {
     const { roster, self } = this.#room.connection.machine
     for (const member of roster.members()) {
@@ -148,7 +160,7 @@ class PasswordFilter implements RoomListener {
   }
 
   arrived(member: KnownMember, hello?: Uint8Array): void {
-    if (this.#isProven(member)) {
+    if (this.#checkPasswordProof(member)) {
       this.proven.add(member)
     }
 
@@ -198,6 +210,7 @@ class PasswordFilter implements RoomListener {
       return this.dropped('not-a-member')
     }
 
+    // The password machine's own signals are told from a link's signals by their first byte.
     const signal = as === 'signal' ? nameOf(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
     if (signal === undefined) {
       // Asking for the link sends our proof, which must precede our answer to a handshake.
@@ -225,7 +238,9 @@ class PasswordFilter implements RoomListener {
     this.#listener.ended(...end)
   }
 
-  #isProven(member: KnownMember): boolean {
+  // ---- proofs, and the password machine ---------------------------------------------------------
+
+  #checkPasswordProof(member: KnownMember): boolean {
     if (!hasPasswordProof(member.credentials)) {
       return false
     }
@@ -240,7 +255,8 @@ class PasswordFilter implements RoomListener {
     // of its own peers in another room. If only a relay peer has claimed the id for someone else,
     // `Links.arrived` replaces that link.
     const link = this.#owner.links.all.get(member.connectionId)
-    if (link !== undefined && !link.isUnverified && link.id !== member.id) {
+    const isIdTaken = link !== undefined && !link.isUnverified && link.id !== member.id
+    if (isIdTaken) {
       this.#unlinkable.add(member)
       this.dropped('wrong-peer')
       return false
@@ -249,6 +265,7 @@ class PasswordFilter implements RoomListener {
     return true
   }
 
+  /** Tells the machine about a member, whether or not it has our password. */
   #reportMember(member: KnownMember): void {
     // We cannot talk to such a member, but it must not count as one with another password.
     if (this.#unlinkable.has(member)) {

@@ -1,5 +1,9 @@
 // The connection to one room: its socket, and the machine that joins, reconnects and tracks the
-// members.
+// members (protocol/core/room/client/machine.ts).
+//
+// The *roster* is the edge's list of members. The *log* is the sequence in which the edge orders
+// joins, leaves and room-wide messages. A *hello* is our first handshake message. It travels with
+// the join, so that members can answer it a round trip sooner.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -51,6 +55,10 @@ export interface RoomListener {
   reachChanged(member: KnownMember): void
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   throttled?(): void
+  /**
+   * `relay` carries a link's encrypted traffic, `signal` its WebRTC negotiation, and `broadcast` an
+   * unreliable message to the whole room.
+   */
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** `cause` is the last failure before the connection ended, if there was one. */
@@ -66,6 +74,7 @@ export interface RoomConnectionOptions {
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
   readonly dropsLostMembers?: boolean
+  /** A join that `connect()` began before the core had loaded. We take over its socket. */
   readonly earlyJoin?: EarlyJoin | undefined
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
@@ -97,6 +106,7 @@ export class RoomConnection implements Relay {
   readonly #socket: EdgeSocket
   /** Our first handshake message. It is cleared once the links have had the chance to use it. */
   #hello: Hello | undefined
+  /** True if the edge has passed our hello on to the members, as it does in a small room. */
   #wasHelloDelivered = false
   /** Records that will be sent through this room once their links have finished encrypting them. */
   readonly #sealing = new Set<Promise<unknown>>()
@@ -175,18 +185,7 @@ export class RoomConnection implements Relay {
     return this.#wasHelloDelivered ? this.#hello : undefined
   }
 
-  #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
-    this.#socket.accepted()
-    this.#wasHelloDelivered = greeted
-    this.listener.entered(again)
-    this.#forgetHello()
-  }
-
-  /** Erases the hello's secret. Each link that uses it has made its own copy. */
-  #forgetHello(): void {
-    this.#hello?.secret.seed.fill(0)
-    this.#hello = undefined
-  }
+  // ---- sending in batches -----------------------------------------------------------------------
 
   dispatch(input: RoomClientInput): void {
     this.#runner.dispatch(input)
@@ -195,6 +194,7 @@ export class RoomConnection implements Relay {
     }
   }
 
+  /** Announces a record that a link is still encrypting, so that the next batch waits for it. */
   expect(record: Promise<unknown>): void {
     const forget = () => this.#sealing.delete(record)
     this.#sealing.add(record)
@@ -218,6 +218,8 @@ export class RoomConnection implements Relay {
       this.#runner.dispatch({ kind: 'endOfTurn' })
     })
   }
+
+  // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: RoomClientEffect): void {
     switch (effect.kind) {
@@ -263,7 +265,21 @@ export class RoomConnection implements Relay {
     }
   }
 
+  #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
+    this.#socket.accepted()
+    this.#wasHelloDelivered = greeted
+    this.listener.entered(again)
+    this.#forgetHello()
+  }
+
+  /** Erases the hello's secret. Each link that uses it has made its own copy. */
+  #forgetHello(): void {
+    this.#hello?.secret.seed.fill(0)
+    this.#hello = undefined
+  }
+
   #open({ socket, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
+    // `m1` is the hello as bytes. After the first join, we no longer have one.
     const hello = this.#hello?.m1 ?? join.hello
     this.#socket.open(socket, joinSubprotocols({ ...join, hello }, pass))
     this.#options.onConnecting?.()

@@ -11,16 +11,19 @@ import { oncePer } from '../base/once-per.ts'
 import { type Arrival, reject, tryDecodeCbor } from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { ActiveRoom } from './active-room.ts'
-import { type DeliveryListener, FormerRooms, MessageDelivery } from './message-delivery.ts'
+import { FormerRooms } from './former-rooms.ts'
+import { type DeliveryListener, MessageDelivery } from './message-delivery.ts'
 import { type FramesClient, SealedFrames } from './sealed-frames.ts'
 
 export interface TrafficListener extends DeliveryListener {
   /** The members that may hold the room key. */
   readonly holders: WeakSet<KnownMember>
+  /** Holds the item until its sender is a member, and then lets it proceed or refuses it. */
   admit(arrival: Arrival): void
   /** Without a connection id, we do not know whose messages are missing. */
   missed(connectionId?: string): void
   presence(from: KnownMember, version: number, presence: object): void
+  /** Our presence must be encrypted again, with a newer key. */
   resealPresence(): void
 }
 
@@ -45,12 +48,12 @@ export function openTraffic(
   })
 
   const { connection } = active
-  const former = getFormerRooms(client)
+  const formerRooms = getFormerRooms(client)
   const delivery: MessageDelivery = new MessageDelivery(
     connection,
     frames,
     client,
-    former,
+    formerRooms,
     listener,
   )
 
@@ -83,9 +86,12 @@ export function openTraffic(
     admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))
   }
 
+  /** Calls `proceed` once the sender's `join` event has been emitted. */
   function admit(from: KnownMember, bytes: number, proceed: () => void): void {
     const refuse = (reason: Rejection) => {
       reject(client, { handling: UNACKNOWLEDGED }, reason)
+
+      // The sender of a frame never learns of a refusal, so we report the loss to our application.
       if (reason === 'overloaded') {
         listener.missed()
       }

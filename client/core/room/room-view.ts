@@ -1,14 +1,21 @@
-// Implements the public `Room` interface. This class makes no decisions about members itself: it is
-// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
-// of messages and the room key to room-traffic.ts. The roster lists the members. The view adds what
-// the application has seen of each, and keeps that after a leave until the member's last messages
-// have arrived.
+// Implements the public `Room` interface. The edge's *roster* lists who is in the room, and the
+// membership machine (protocol/core/room/membership/machine.ts) turns that into `join`, `update`
+// and `leave` events. This class keeps the snapshot that the application sees of each member, also
+// after a leave until the member's last messages have arrived. It leaves the order of messages and
+// the room's key to room-traffic.ts.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
 // channel.
+//
+// The application does not see everyone in the roster:
+// - A *blocked* member is one that the application has blocked. It still gets the room's key.
+// - An *excluded* member gets no key. Its own key contradicts its user, or a feature has banned it.
+// - *Hidden* means blocked or excluded.
+//
+// A *guest* has joined only to reach somebody, and has neither presence nor the key. The machines
+// know a member by its connection id, which is what a string called `member` holds.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -41,8 +48,6 @@ import type {
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
-import type { FeatureName } from '../base/missing-feature.ts'
-import { checkOptions } from '../base/options.ts'
 import { mergePresence } from '../base/presence.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
@@ -53,19 +58,14 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
-import { distinctRecipients } from '../channels/recipients.ts'
-import type { ClientFeatures, Tracer } from '../extensions.ts'
+import type { Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
+import { addMedia, type MediaServices } from './add-media.ts'
 import type { MessageDelivery } from './message-delivery.ts'
 import { openTraffic } from './room-traffic.ts'
 import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { SelfAndHost } from './self-and-host.ts'
-
-/**
- * Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call.
- */
-const MEDIA_METADATA_BYTES_MAX = 3_000
 
 const ROOM_EVENTS = [
   'join',
@@ -80,10 +80,8 @@ const ROOM_EVENTS = [
   'unapproved',
 ] as const
 
-export interface ViewServices extends FramesClient {
-  readonly features: ClientFeatures | undefined
+export interface ViewServices extends FramesClient, MediaServices {
   readonly roomTracer: Tracer | undefined
-  requireFeature(feature: FeatureName, what: string): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
@@ -98,6 +96,7 @@ interface TrackedMember {
   access?: Endpoint['access']
   /** True between the member's `join` and `leave` events. */
   isListed?: boolean
+  /** When we last delivered a message from the member, or 0. */
   receivedAtMs: number
 }
 
@@ -106,22 +105,25 @@ export class RoomView implements ChannelOwner, ApplicationView {
   readonly delivery: MessageDelivery
   readonly frames: SealedFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
-  readonly #holders = new WeakSet<KnownMember>()
+  readonly #keyHolders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: ViewServices
-  readonly #roles: SelfAndHost
+  readonly #selfAndHost: SelfAndHost
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
     (effect) => this.#perform(effect),
   )
+  /** Lets the machine send our presence once for a whole batch of inputs. */
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, TrackedMember>()
+  /** The cached value of `room.peers`. It is cleared whenever a member changes. */
   #peers: readonly Peer<Fields>[] | undefined
   #unapproved: Room['unapproved'] = []
-  readonly #listUnapprovedSoon = oncePerMicrotask(() => this.#listUnapproved())
+  readonly #updateUnapprovedSoon = oncePerMicrotask(() => this.#updateUnapproved())
+  /** The state and the events that all handles of this room share. */
   readonly shared: Shared<RoomEvents<Fields>>
   readonly channels = new Channels<Peer<Fields>>(this)
   #presence: Fields = {}
@@ -141,12 +143,12 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#active = active
     this.#client = client
 
-    this.#roles = new SelfAndHost(active.connection, client.parts.identity, (host) =>
+    this.#selfAndHost = new SelfAndHost(active.connection, client.parts.identity, (host) =>
       this.#announceHost(host),
     )
 
     const traffic = openTraffic(active, client, {
-      holders: this.#holders,
+      holders: this.#keyHolders,
       admit: (arrival) => this.admit(arrival),
       presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
       resealPresence: () => this.#dispatch({ kind: 'republish' }),
@@ -165,6 +167,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.shared = new Shared<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
   }
 
+  // ---- the application's handle -----------------------------------------------------------------
+
   /** Resolves when the members that were here before us are listed, or have had their chance. */
   get ready(): Promise<void> {
     return this.#ready.promise
@@ -180,24 +184,24 @@ export class RoomView implements ChannelOwner, ApplicationView {
       }
     }
 
-    const none: never[] = []
+    const emptyList: never[] = []
     const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
       name: this.room,
       get peers() {
         view.#peers ??= view.#listPeers().filter((peer) => !isServerUser(peer))
-        return handle.signal.aborted ? none : view.#peers
+        return handle.signal.aborted ? emptyList : view.#peers
       },
       get servers() {
         return view.#listPeers().filter(isServerUser)
       },
       get unapproved() {
-        return handle.signal.aborted ? none : view.#unapproved
+        return handle.signal.aborted ? emptyList : view.#unapproved
       },
       get self() {
-        return view.#roles.self(view.#presence)
+        return view.#selfAndHost.self(view.#presence)
       },
       get host() {
-        return view.#roles.host
+        return view.#selfAndHost.host
       },
       now: () => this.#active.connection.machine.edgeTimeMs(nowMs()),
       get presence() {
@@ -210,7 +214,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
-        return handle.own(this.#addMedia(room, stream, options))
+        return handle.own(addMedia(this.#client, room, stream, options))
       },
     })
 
@@ -226,38 +230,15 @@ export class RoomView implements ChannelOwner, ApplicationView {
     return Object.assign(room, { on: checkedOn })
   }
 
-  /** Returns a function that stops sharing the stream. */
-  #addMedia(
-    room: Room<Fields>,
-    stream: MediaStream,
-    options: NonNullable<Parameters<Room['addMedia']>[1]>,
-  ): () => void {
-    this.#client.requireFeature('calls', 'addMedia')
-    checkOptions('addMedia', options, ['to', 'metadata'])
-
-    const metadata = encodeCbor([options.metadata], 'metadata')
-    if (metadata.length > MEDIA_METADATA_BYTES_MAX) {
-      throw new RangeError(`addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`)
-    }
-
-    if (typeof RTCPeerConnection !== 'function') {
-      throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
-    }
-
-    const recipients = options.to === undefined ? undefined : distinctRecipients(options.to)
-    const sharing = this.#client.features?.extensions.addMedia?.(room, stream, recipients, metadata)
-
-    return () => {
-      void sharing?.then((stop) => stop())
-    }
-  }
-
   /** Returns the people and the servers whose `join` has been announced. */
   #listPeers(): Peer<Fields>[] {
     return [...this.#members.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
   }
 
-  #listUnapproved(): void {
+  /**
+   * Updates `room.unapproved`: the members whose key contradicts the user that the edge has named.
+   */
+  #updateUnapproved(): void {
     const unapproved = this.#active.members
       .filter(({ access }) => access?.isImpostor)
       .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
@@ -269,16 +250,16 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   /** Rebuilds the list only if it can have changed, or joining would take quadratic time. */
-  #noteIfUnapproved({ access }: KnownMember): void {
+  #checkUnapproved({ access }: KnownMember): void {
     if (access?.isImpostor || this.#unapproved.length > 0) {
-      this.#listUnapprovedSoon()
+      this.#updateUnapprovedSoon()
     }
   }
 
   // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
-    this.#noteIfUnapproved(endpoint)
+    this.#checkUnapproved(endpoint)
 
     // The endpoint has no link if a malicious edge has assigned it the connection id of another
     // peer's link.
@@ -287,29 +268,33 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return
     }
 
-    const { id: peer, connectionId: member } = endpoint
+    const { id, connectionId } = endpoint
     if (!isGuest(endpoint)) {
-      this.#roles.update(endpoint)
+      this.#selfAndHost.update(endpoint)
     }
 
-    this.delivery.setBlocked(member, links.blocked.has(peer))
+    const isBlocked = links.blocked.has(id)
+    this.delivery.setBlocked(connectionId, isBlocked)
 
-    if (links.blocked.has(peer)) {
-      this.delivery.forget(endpoint, true)
-      return this.#addHolder(endpoint)
+    // A blocked member shares the room's key, but we neither list it nor expect its messages.
+    if (isBlocked) {
+      this.delivery.forget(endpoint, isBlocked)
+      return this.#addKeyHolder(endpoint)
     }
 
     // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
     this.delivery.added(endpoint)
-    this.#addHolder(endpoint)
+    this.#addKeyHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
-    this.#dispatch({ kind: 'replacing', member })
-    this.#members.set(member, { endpoint, peer: snapshot, receivedAtMs: 0 })
+
+    // Events that remain from an earlier visit must be emitted before we replace its entry.
+    this.#dispatch({ kind: 'replacing', member: connectionId })
+    this.#members.set(connectionId, { endpoint, peer: snapshot, receivedAtMs: 0 })
     this.#dispatch({
       kind: 'arrived',
-      member,
-      peer,
+      member: connectionId,
+      peer: id,
       userId: endpoint.access?.userId,
       isReachable: this.#isReachable(endpoint),
       hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
@@ -319,18 +304,20 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#client.features?.membersChanged()
   }
 
-  #addHolder(endpoint: KnownMember): void {
-    if (!isGuest(endpoint) && !this.#holders.has(endpoint)) {
-      this.#holders.add(endpoint)
+  #addKeyHolder(endpoint: KnownMember): void {
+    if (!isGuest(endpoint) && !this.#keyHolders.has(endpoint)) {
+      this.#keyHolders.add(endpoint)
       this.frames.keys.update(endpoint)
     }
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
-    this.#noteIfUnapproved(endpoint)
-    this.#roles.departed(endpoint)
+    this.#checkUnapproved(endpoint)
+    this.#selfAndHost.departed(endpoint)
 
-    if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
+    // A guest counts too, because it may still have the key from an earlier join.
+    const wasKeyHolder = this.#keyHolders.delete(endpoint)
+    if (wasKeyHolder || isGuest(endpoint)) {
       this.frames.keys.left(endpoint, departure)
     }
 
@@ -338,6 +325,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#remove(endpoint, departure)
   }
 
+  /** Takes a member that has departed, or that is now hidden, out of the application's view. */
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
     this.delivery.removed(member, departure === 'timeout')
@@ -350,17 +338,18 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   reachChanged(endpoint: KnownMember): void {
-    if (this.#holders.has(endpoint)) {
-      this.#roles.update(endpoint)
+    if (this.#keyHolders.has(endpoint)) {
+      this.#selfAndHost.update(endpoint)
       this.frames.keys.update(endpoint)
     }
 
     this.linkChanged(endpoint.connectionId)
   }
 
-  receivedRelayed({ connectionId: member }: KnownMember): void {
-    if (this.#machine.isAwaited(member)) {
-      this.#dispatch({ kind: 'heard', member })
+  /** A sign of life from a member whose presence `join()` is waiting for extends that wait. */
+  receivedRelayed({ connectionId }: KnownMember): void {
+    if (this.#machine.isAwaited(connectionId)) {
+      this.#dispatch({ kind: 'heard', member: connectionId })
     }
   }
 
@@ -372,8 +361,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.frames.logged(entry)
   }
 
+  /** The member's entry in the roster has changed: its user, its rights or its presence. */
   described(endpoint: KnownMember): void {
-    this.#refresh(endpoint.connectionId)
+    this.#checkForUpdate(endpoint.connectionId)
     this.#readRosterPresence(endpoint)
   }
 
@@ -382,17 +372,17 @@ export class RoomView implements ChannelOwner, ApplicationView {
    * deserves no `update`.
    */
   pathChanged(member: string): void {
-    queueMicrotask(() => this.#refresh(member))
+    queueMicrotask(() => this.#checkForUpdate(member))
   }
 
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
-  #refresh(member: string): void {
-    const known = this.#members.get(member)
-    if (!known?.isListed || !this.#isMember(member)) {
+  #checkForUpdate(member: string): void {
+    const tracked = this.#members.get(member)
+    if (!tracked?.isListed || !this.#isMember(member)) {
       return
     }
 
-    const { peer, access, endpoint } = known
+    const { peer, access, endpoint } = tracked
     const hasSameAccess =
       access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
     if (!hasSameAccess || peer.via !== this.#findVia(member)) {
@@ -408,6 +398,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   #findVia(connectionId: string): Via | undefined {
     const link = this.#client.links.all.get(connectionId)
+
     // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
     // unreachable in that case.
     return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
@@ -437,15 +428,15 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#state = state
 
     if (state === 'closed') {
-      this.#stop(error ?? this.shared.closedError())
+      this.#shutDown(error ?? this.shared.closedError())
     } else if (state === 'connected') {
-      this.#roles.entered()
+      this.#selfAndHost.entered()
       this.frames.entered()
       this.#dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
       this.delivery.setOnline(true)
     } else {
-      this.#roles.interrupted()
+      this.#selfAndHost.interrupted()
       this.frames.keys.interrupted()
       this.#dispatch({ kind: 'interrupted' })
       this.delivery.setOnline(false)
@@ -455,6 +446,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       this.linkChanged(connectionId)
     }
 
+    // A listener of the events above may have closed the room in the meantime.
     if (state === this.#state) {
       this.shared.setState(state, error)
     }
@@ -522,11 +514,13 @@ export class RoomView implements ChannelOwner, ApplicationView {
         return this.#announce('leave', member.peer)
 
       case 'silenced':
+        // Nothing more will arrive over the member's link.
         return this.#afterFrames(member, () =>
           this.delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
 
       case 'forgotten':
+        // This is the machine's last effect for the member.
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
 
       case 'sendPresence':
@@ -537,7 +531,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** The event waits until the list of peers reflects whatever has caused the change. */
   #announceHost(host: RoomHost): void {
     queueMicrotask(() => {
-      if (this.#roles.host === host) {
+      if (this.#selfAndHost.host === host) {
         this.shared.emit('host', host)
       }
     })
@@ -558,10 +552,12 @@ export class RoomView implements ChannelOwner, ApplicationView {
     })
   }
 
+  /** False for a member that has departed, even while we keep its entry for its last messages. */
   #isMember(connectionId: string): boolean {
     return this.#members.has(connectionId) && this.#machine.has(connectionId)
   }
 
+  /** Emits `missed`. Without a connection id, we do not know whose messages were lost. */
   #reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
       // This can happen before `join()` resolves, so the event is deferred until the application
@@ -577,10 +573,14 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
 
     const member = this.#members.get(connectionId)
+
+    // The messages of a member that may not send would have been rejected anyway.
     if (member !== undefined && !lacks(member.endpoint, DENIED.send)) {
       this.shared.emit('missed', member.peer)
     }
   }
+
+  // ---- blocked and excluded members -------------------------------------------------------------
 
   /**
    * Hides the endpoints that the application has blocked or a feature has excluded, and shows the
@@ -622,6 +622,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#presenceVersion = ++this.#client.updateCounter
   }
 
+  /**
+   * How many others have recently sent presence or unreliable frames. The machine paces ours by it.
+   */
   get #otherSenders(): number {
     return this.#active.connection.machine.activeSenders(nowMs())
   }
@@ -639,9 +642,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     // Presence is sent ahead of all other messages, so that peers already have our presence when
     // our first message arrives.
-    const known = this.#members.get(member)
+    const tracked = this.#members.get(member)
     const settle = (isDelivered: boolean) => {
-      if (this.#members.get(member) === known) {
+      // Ignore the result if the member's entry has been removed or replaced by then.
+      if (this.#members.get(member) === tracked) {
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
@@ -704,7 +708,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
    * such messages until then.
    */
   admit(arrival: Arrival): void {
-    const { id, connectionId: member } = arrival.from
+    const { id, connectionId } = arrival.from
     if (this.#state === 'closed') {
       return arrival.refuse('not-in-room')
     }
@@ -713,8 +717,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return arrival.refuse('unwanted')
     }
 
-    const state = this.#machine.stateOf(member)
-    const known = this.#members.get(member)
+    const state = this.#machine.stateOf(connectionId)
+    const tracked = this.#members.get(connectionId)
     const isStranger = state === undefined && !arrival.isFrame
     if (isStranger) {
       // The edge has not announced the sender, so our socket may be dead.
@@ -723,9 +727,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin
     if (isStranger || waitsForJoinEvent) {
-      this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
-    } else if (known?.endpoint.id === id) {
-      arrival.proceed(known)
+      this.#dispatch({ kind: 'hold', member: connectionId, message: arrival, bytes: arrival.bytes })
+    } else if (tracked?.endpoint.id === id) {
+      arrival.proceed(tracked)
     } else {
       arrival.refuse('not-in-room')
     }
@@ -789,11 +793,11 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
-    const sending = this.#findEndpoints(to).map(({ connectionId: member }) => {
-      this.#dispatch({ kind: 'addressing', member })
+    const sending = this.#findEndpoints(to).map(({ connectionId }) => {
+      this.#dispatch({ kind: 'addressing', member: connectionId })
       return options.isUnordered
-        ? this.delivery.sendUnordered(bytes, limits, member)
-        : this.delivery.send(bytes, limits, member)
+        ? this.delivery.sendUnordered(bytes, limits, connectionId)
+        : this.delivery.send(bytes, limits, connectionId)
     })
 
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
@@ -825,6 +829,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     return this.#client.openStream(endpoint)
   }
 
+  /** The current members, including those whose `join` has not been emitted yet. */
   get everyone(): readonly KnownMember[] {
     return [...this.#members.values()]
       .map(({ endpoint }) => endpoint)
@@ -835,15 +840,20 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#checkOpen()
 
     const { everyone } = this
-    return everyone.length > 0 || this.#state === 'connected' ? everyone : undefined
+
+    // While we are reconnecting, an empty list does not mean that the room is empty.
+    const isKnown = everyone.length > 0 || this.#state === 'connected'
+    return isKnown ? everyone : undefined
   }
 
   /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
-    const rank = (endpoint: KnownMember) =>
-      this.#isReachable(endpoint)
-        ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
-        : -1
+    const rank = (endpoint: KnownMember) => {
+      const receivedAtMs = this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0
+
+      // An unreachable endpoint ranks below even one that has never sent anything.
+      return this.#isReachable(endpoint) ? receivedAtMs : -1
+    }
 
     return this.#findEndpoints(to).reduce((best, endpoint) =>
       rank(endpoint) > rank(best) ? endpoint : best,
@@ -904,7 +914,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
   }
 
-  #stop(error: WaypostError): void {
+  #shutDown(error: WaypostError): void {
     this.#members.clear()
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })

@@ -1,6 +1,8 @@
-// Connects the room key to the room's connection. Everything that we send to the whole room through
-// the edge is sealed here, and everything that arrives that way is opened here: the frames of the
-// log, unreliable broadcasts, and the presence in the roster.
+// Connects the room's shared key to the room's connection. Everything that we send to the whole
+// room through the edge is *sealed* (encrypted and signed) here, and everything that arrives that
+// way is *opened* here. Such frames take three paths: reliable messages go into the log that the
+// edge keeps, unreliable ones are broadcast, and presence is stored in the roster, the edge's list
+// of members.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
@@ -28,12 +30,16 @@ export interface FramesListener {
   /** The members that may hold the room key. */
   readonly holders: WeakSet<KnownMember>
   opened(sender: KnownMember, frame: FrameContent): void
-  /** A frame of the log has a valid signature, but we have no key for it. */
+  /**
+   * A frame of the log has a valid signature, but we have no key for it. `isForUs` is false if it
+   * was sealed before its sender saw us join.
+   */
   unreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
   /** The log has the frame that was passed to `append` with this id. */
   appended(id: number): void
   /** We may have missed messages, and do not know from whom. */
   gap(): void
+  /** Our presence must be sealed again, with a newer key. */
   resealPresence(): void
 }
 
@@ -53,9 +59,11 @@ export class SealedFrames {
   /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
   readonly #appends = new Map<number, number>()
   #lastToken = 0
-  /** The token of our newest epoch record. */
+  /** The token of our newest epoch record, the entry of the log that announces a new key. */
   #recordToken: number | undefined
+  /** How the log on our current socket relates to what we had read before. */
   #resumption: Resumption = { log: 'first', hasGap: false }
+  /** Cancels the presence that is waiting to be sealed. */
   #sealingPresence: AbortController | undefined
 
   constructor(active: ActiveRoom, client: FramesClient, listener: FramesListener) {
@@ -82,15 +90,16 @@ export class SealedFrames {
     }
   }
 
+  /** Called when we have entered the room, also after a reconnect. */
   entered(): void {
     const { self } = this.#connection.machine
     const { log, hasGap } = this.#resumption
-    const continuity = { first: 'first', same: 'continued', new: 'restarted' } as const
+    const continuityByLog = { first: 'first', same: 'continued', new: 'restarted' } as const
 
     this.forgetAppends()
 
     if (self !== undefined) {
-      this.keys.entered(self, hasGap ? 'gap' : continuity[log])
+      this.keys.entered(self, hasGap ? 'gap' : continuityByLog[log])
     }
   }
 
@@ -107,6 +116,7 @@ export class SealedFrames {
 
   // ---- receiving --------------------------------------------------------------------------------
 
+  /** Opens a frame of the log, and counts it for `afterFrames` until that is done. */
   #openLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
     const { connectionId } = sender
     const opening = this.#opening.get(connectionId) ?? {
@@ -126,10 +136,11 @@ export class SealedFrames {
   }
 
   /**
-   * Passes the frame to the listener if it is of the kind that belongs on the path that it took.
+   * Opens a frame, and passes it to the listener. `expectedKind` is the kind of frame that belongs
+   * on the path by which it came.
    */
   async open(
-    kind: FrameKind,
+    expectedKind: FrameKind,
     sender: KnownMember,
     frame: Uint8Array,
     position?: number,
@@ -142,15 +153,16 @@ export class SealedFrames {
     if (result.outcome === 'dropped') {
       this.#client.dropped(result.reason)
 
-      // No later frame may come that would reveal the loss.
-      if (kind === 'reliable' && result.reason === 'too-much-held') {
+      // We had no memory for a message. Report the loss now, because there may be no later frame
+      // whose number would reveal it.
+      if (expectedKind === 'reliable' && result.reason === 'too-much-held') {
         this.#listener.gap()
       }
 
       return
     }
 
-    if (result.kind !== kind) {
+    if (result.kind !== expectedKind) {
       return this.#client.dropped('malformed')
     }
 
@@ -158,15 +170,17 @@ export class SealedFrames {
       return this.#listener.opened(sender, result)
     }
 
-    if (kind === 'reliable') {
+    // The remaining outcomes mean that the frame is authentic, but that we did not get its key.
+    if (expectedKind === 'reliable') {
       const isForUs = result.outcome === 'key-unavailable'
       return this.#listener.unreadable(sender, result, isForUs)
     }
 
-    // The member was unreachable for longer than one fetch of its key lasts, so we try again.
-    const isCurrentPresence = kind === 'presence' && sender.metadata === frame
+    // The member may have been unreachable for longer than one fetch of its key lasts. So we try
+    // again, for as long as this is still its presence and it is still in the room.
+    const isCurrentPresence = expectedKind === 'presence' && sender.metadata === frame
     if (isCurrentPresence && this.#listener.holders.has(sender)) {
-      void this.open(kind, sender, frame)
+      void this.open(expectedKind, sender, frame)
     }
   }
 
@@ -182,6 +196,7 @@ export class SealedFrames {
 
   // ---- sending ----------------------------------------------------------------------------------
 
+  /** Appends a frame to the log. The listener's `appended` gets `id` when the edge confirms it. */
   append(id: number, frame: Uint8Array): void {
     this.#appends.set(this.#append(frame), id)
   }
@@ -197,6 +212,10 @@ export class SealedFrames {
     return token
   }
 
+  /**
+   * The edge has appended one of our frames: a message, an epoch record, or a notice that nobody
+   * waits for.
+   */
   #confirm(token: number, position: number): void {
     const id = this.#appends.get(token)
     this.#appends.delete(token)

@@ -8,6 +8,9 @@ import { isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 
+/** The `connectedAtMs` with which the election is told that a member has no socket. */
+const NOT_CONNECTED = 0
+
 export class SelfAndHost {
   /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
   host: RoomHost
@@ -29,7 +32,9 @@ export class SelfAndHost {
     const { userId, claims } = this.#connection.machine.roster.access.get(connectionId) ?? {}
 
     const last = this.#self
-    if (last?.presence === presence && last.userId === userId && last.claims === claims) {
+    const isUnchanged =
+      last?.presence === presence && last.userId === userId && last.claims === claims
+    if (isUnchanged) {
       return last
     }
 
@@ -47,12 +52,13 @@ export class SelfAndHost {
   departed({ connectionId }: KnownMember): void {
     // When our own connection ends, all members depart, which must not make us the host.
     if (this.#connection.machine.state !== 'ended') {
-      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs: 0 })
+      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs: NOT_CONNECTED })
     }
   }
 
+  /** Called when we have entered the room, also after a reconnect. We are a candidate too. */
   entered(): void {
-    const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? 0
+    const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
     this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
     this.#dispatch({ kind: 'entered' })
   }
@@ -61,6 +67,7 @@ export class SelfAndHost {
     this.#dispatch({ kind: 'interrupted' })
   }
 
+  /** Feeds the election, and publishes the new host if it has chosen one. */
   #dispatch(input: ElectionInput): void {
     for (const { member, term } of this.#election.receive(input)) {
       const isSelf = member === this.#identity.connectionId

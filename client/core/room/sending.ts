@@ -12,12 +12,12 @@ export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
 
 export function sendOverLink(
   links: Links,
-  member: string,
+  connectionId: string,
   lane: Lane,
   bytes: Uint8Array,
   options: LinkSendOptions,
 ): Promise<Via> {
-  const link = links.all.get(member)
+  const link = links.all.get(connectionId)
   if (link === undefined) {
     return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
   }

@@ -10,31 +10,31 @@ const SHARED_BYTES = 4_096
 export class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
   /** The buffer that small pieces are currently appended to, and the number of bytes used. */
-  #growing: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
+  #shared: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
 
   get isEmpty(): boolean {
-    return this.#pieces.length === 0 && this.#growing === undefined
+    return this.#pieces.length === 0 && this.#shared === undefined
   }
 
   push(bytes: Uint8Array<ArrayBuffer>): void {
     if (bytes.length > SMALL_BYTES) {
-      this.#flushGrowing()
+      this.#flushShared()
       this.#pieces.push(bytes)
       return
     }
 
-    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) {
-      this.#flushGrowing()
+    if (this.#shared !== undefined && this.#shared.length + bytes.length > SHARED_BYTES) {
+      this.#flushShared()
     }
 
-    this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
-    this.#growing.buffer.set(bytes, this.#growing.length)
-    this.#growing.length += bytes.length
+    this.#shared ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
+    this.#shared.buffer.set(bytes, this.#shared.length)
+    this.#shared.length += bytes.length
   }
 
   shift(): Uint8Array<ArrayBuffer> | undefined {
     if (this.#pieces.length === 0) {
-      this.#flushGrowing()
+      this.#flushShared()
     }
 
     return this.#pieces.shift()
@@ -42,15 +42,16 @@ export class ByteQueue {
 
   clear(): void {
     this.#pieces.clear()
-    this.#growing = undefined
+    this.#shared = undefined
   }
 
-  #flushGrowing(): void {
-    if (this.#growing === undefined) {
+  /** Moves the contents of the shared buffer to the end of the queue. */
+  #flushShared(): void {
+    if (this.#shared === undefined) {
       return
     }
 
-    this.#pieces.push(this.#growing.buffer.slice(0, this.#growing.length))
-    this.#growing = undefined
+    this.#pieces.push(this.#shared.buffer.slice(0, this.#shared.length))
+    this.#shared = undefined
   }
 }

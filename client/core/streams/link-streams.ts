@@ -1,4 +1,5 @@
-// The streams of one link: runs the streams machine, and holds the open streams.
+// The streams of one link, which is the connection to one endpoint of a peer. This class runs the
+// streams machine (protocol/core/streams/machine.ts), and passes its effects to the open streams.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -11,7 +12,8 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { PeerStream, resetError, type StreamPort, TIMED_OUT } from './stream.ts'
+import { resetError, TIMED_OUT } from './reset-codes.ts'
+import { PeerStream, type StreamPort } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId
@@ -36,7 +38,9 @@ export class LinkStreams {
   readonly #runner: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
   readonly #port: StreamPort
+  /** True if our own client is closing, which changes the error of the streams that fail. */
   #isClosing = false
+  /** Resolves when the link has delivered our latest message, or has given up. */
   #lastSending: Promise<void> | undefined
 
   constructor({ peer, even, machine }: LinkStreamsOptions, listener: StreamsListener) {
@@ -78,10 +82,12 @@ export class LinkStreams {
     return stream
   }
 
+  /** Receives a message of the streams protocol from the peer. */
   message(message: Uint8Array): void {
     this.#runner.dispatch({ kind: 'message', message })
   }
 
+  /** Fails all streams, because the link has dropped some of their data or is ending. */
   abandoned(): void {
     this.#runner.dispatch({ kind: 'abandoned' })
   }
@@ -213,7 +219,10 @@ const REFUSALS: Record<StreamRefusal, string> = {
   malformed: 'the peer could not read the header of the transfer',
 }
 
-/** Returns a random instance id. It is never 0, because 0 stands for an unknown instance. */
+/**
+ * Returns the random number by which a peer can tell this machine from an earlier one. It is never
+ * 0, because 0 stands for an unknown instance.
+ */
 function newInstance(): number {
   return crypto.getRandomValues(new Uint32Array(1))[0] || 1
 }

@@ -1,5 +1,6 @@
-// Wraps one stream of the streams machine in a ReadableStream and a WritableStream, and times out
-// waits that make no progress.
+// One byte stream to a peer, as a ReadableStream and a WritableStream. The streams machine
+// (protocol/core/streams/machine.ts) does the framing and the flow control. The two directions end
+// separately.
 //
 // A timer runs only while an operation is waiting for the peer, so an idle stream can stay open
 // indefinitely. When the timer fires, it checks when the stream last made progress, and either
@@ -17,15 +18,13 @@ import { checkOptions } from '../base/options.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import { ByteQueue } from './byte-queue.ts'
+import { CODE_MAX, isResetCode, resetError, TIMED_OUT, toResetCode } from './reset-codes.ts'
 
 /**
  * Maximum number of written bytes in the queue. The queue holds two messages, so the second is
  * ready as soon as the first has been sent.
  */
 const WRITE_AHEAD_BYTES = 128 * 1024
-/** The reset code that tells the peer that we timed out. Applications use only lower codes. */
-export const TIMED_OUT = 2 ** 32 - 1
-const CODE_MAX = TIMED_OUT - 1
 
 /**
  * The endpoint at the other end of a stream. These functions keep working after the stream, and
@@ -46,22 +45,17 @@ export interface Remote {
   siblings(): readonly Endpoint[]
 }
 
-export function resetError(problem: string, options?: { readonly cause?: unknown }): WaypostError {
-  return new WaypostError('reset', problem, {
-    ...options,
-    hint: 'The stream was aborted. `cause` holds the code, if any.',
-  })
-}
-
+/** What a stream needs from the `LinkStreams` that it belongs to. */
 export interface StreamPort {
   readonly remote: Remote
   dispatch(input: StreamsInput): void
+  /** True if the stream has so much unsent data that a writer must wait. */
   isFull(stream: number): boolean
   progressAtMs(stream: number, expectsData: boolean): number
   isReachable(): boolean
   /**
-   * Resolves to the number of bytes that may be written now. Returns undefined if all of them may
-   * be written immediately.
+   * Asks the traffic shaper, which enforces bandwidth limits. Resolves to the number of bytes that
+   * may be written now. Returns undefined if all of them may be written immediately.
    */
   turn(share: Share, bytes: number): Promise<number> | undefined
   /** Called when both directions have ended. */
@@ -84,6 +78,7 @@ export class PeerStream implements WaypostStream {
   hasWriteTimeout = false
   /** True if the writer never changes an array that it has written, so none has to be copied. */
   ownsChunks = false
+  /** Undefined unless the application has chosen a timeout. */
   #timeoutMs: number | undefined
   /** The listener must be removed, because a signal may outlive many streams. */
   #removeAbortListener: (() => void) | undefined
@@ -94,12 +89,14 @@ export class PeerStream implements WaypostStream {
   #readController!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writeController!: WritableStreamDefaultController
   /** A write that is waiting for buffer space, or a close that is waiting for confirmation. */
-  #waiting: PromiseWithResolvers<void> | undefined
+  #pendingWrite: PromiseWithResolvers<void> | undefined
   /** `ended` means that all data has arrived, and `over` that it has been read or cancelled. */
   #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
+  /** Why the sending direction has failed. */
   #error: WaypostError | undefined
   #isAccepted = false
+  /** Set while `untilAccepted` waits. */
   #accepting: PromiseWithResolvers<void> | undefined
 
   constructor(id: number, peer: PeerId, label: string, port: StreamPort) {
@@ -156,6 +153,8 @@ export class PeerStream implements WaypostStream {
     return this.#port.progressAtMs(this.id, expectsData)
   }
 
+  // ---- timeouts ---------------------------------------------------------------------------------
+
   /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
   limit({ timeoutMs, signal }: Pick<CallLimits, 'timeoutMs' | 'signal'>): void {
     this.#timeoutMs = timeoutMs
@@ -175,7 +174,8 @@ export class PeerStream implements WaypostStream {
       return abort()
     }
 
-    if (this.#sending === 'over' && this.#receiving !== 'open') {
+    const isOver = this.#sending === 'over' && this.#receiving !== 'open'
+    if (isOver) {
       return
     }
 
@@ -188,7 +188,7 @@ export class PeerStream implements WaypostStream {
    * must reject when the stream fails. Set `expectsData` when waiting for bytes that the peer has
    * announced, rather than for a decision by its application.
    */
-  watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
+  watch<T>(waiting: Promise<T>, problem: string, { expectsData = false } = {}): Promise<T> {
     const beganAtMs = nowMs()
     const check = () => {
       const progressAtMs = Math.max(beganAtMs, this.progressAtMs(expectsData))
@@ -207,6 +207,8 @@ export class PeerStream implements WaypostStream {
     let alarm: Alarm = setAlarm(beganAtMs + this.timeoutMs, check)
     return waiting.finally(() => alarm.cancel())
   }
+
+  // ---- accepting and aborting -------------------------------------------------------------------
 
   /** Resolves when the peer has accepted the stream that we opened. */
   async untilAccepted(): Promise<void> {
@@ -256,6 +258,7 @@ export class PeerStream implements WaypostStream {
    * already arrived.
    */
   #discard(error: WaypostError, code: number): void {
+    // `failed` leaves a direction alone once it has ended, so we reopen it first.
     if (this.#receiving === 'ended') {
       this.#receiving = 'open'
     }
@@ -265,6 +268,7 @@ export class PeerStream implements WaypostStream {
 
   // ---- events of the streams machine ------------------------------------------------------------
 
+  /** The peer has accepted the stream that we opened. */
   accepted(): void {
     this.#isAccepted = true
     this.#accepting?.resolve()
@@ -290,14 +294,16 @@ export class PeerStream implements WaypostStream {
 
     this.#receiving = 'ended'
     this.#closeIfRead()
-    this.#endIfOver()
+    this.#releaseIfOver()
   }
 
+  /** There is buffer space again, so a waiting write may finish. */
   drained(): void {
-    this.#waiting?.resolve()
-    this.#waiting = undefined
+    this.#pendingWrite?.resolve()
+    this.#pendingWrite = undefined
   }
 
+  /** The peer has confirmed all of our data, and its end. */
   acknowledged(): void {
     if (this.#sending === 'over') {
       return
@@ -305,26 +311,28 @@ export class PeerStream implements WaypostStream {
 
     this.#sending = 'over'
     this.drained()
-    this.#endIfOver()
+    this.#releaseIfOver()
   }
 
   failed(half: 'sending' | 'receiving' | 'both', error: WaypostError): void {
-    if (half !== 'receiving' && this.#sending === 'open') {
+    const affectsSending = half !== 'receiving'
+    if (affectsSending && this.#sending === 'open') {
       this.#sending = 'over'
       this.#error = error
       this.#accepting?.reject(error)
-      this.#waiting?.reject(error)
-      this.#waiting = undefined
+      this.#pendingWrite?.reject(error)
+      this.#pendingWrite = undefined
       this.#writeController.error(error)
     }
 
-    if (half !== 'sending' && this.#receiving === 'open') {
+    const affectsReceiving = half !== 'sending'
+    if (affectsReceiving && this.#receiving === 'open') {
       this.#receiving = 'failed'
       this.#received.clear()
       this.#readController.error(error)
     }
 
-    this.#endIfOver()
+    this.#releaseIfOver()
   }
 
   // ---- reading ----------------------------------------------------------------------------------
@@ -340,6 +348,7 @@ export class PeerStream implements WaypostStream {
     this.#closeIfRead()
   }
 
+  /** Hands bytes to the reader, and tells the machine, which then lets the peer send more. */
   #enqueue(bytes: Uint8Array<ArrayBuffer>): void {
     this.#isReading = false
     const { length } = bytes // Read the length first, because the reader may transfer the buffer.
@@ -360,7 +369,7 @@ export class PeerStream implements WaypostStream {
     this.#receiving = 'over'
     this.#received.clear()
     this.#port.dispatch({ kind: 'stop', stream: this.id, code })
-    this.#endIfOver()
+    this.#releaseIfOver()
   }
 
   // ---- writing ----------------------------------------------------------------------------------
@@ -392,24 +401,25 @@ export class PeerStream implements WaypostStream {
     }
   }
 
+  /** Passes the bytes to the machine. Returns a promise only if the writer has to wait. */
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
     // The application may reuse its array once this write has resolved. By then, everything has
     // been sent except the tail that we copy here.
     const tailBytes = this.ownsChunks ? 0 : STREAM_PENDING_BYTES_MAX
-    const cut = Math.max(0, bytes.length - tailBytes)
-    if (cut > 0) {
-      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
+    const tailStart = Math.max(0, bytes.length - tailBytes)
+    if (tailStart > 0) {
+      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, tailStart) })
     }
 
     if (tailBytes > 0) {
-      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
+      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(tailStart) })
     }
 
     if (this.#sending === 'over' || !this.#port.isFull(this.id)) {
       return undefined
     }
 
-    return this.#wait('the peer took no more data')
+    return this.#waitForPeer('the peer took no more data')
   }
 
   #close(): Promise<void> | undefined {
@@ -417,25 +427,25 @@ export class PeerStream implements WaypostStream {
       return undefined
     }
 
-    const acknowledged = this.#wait('the peer did not take the rest of the data')
+    const acknowledged = this.#waitForPeer('the peer did not take the rest of the data')
     this.#port.dispatch({ kind: 'end', stream: this.id })
     return acknowledged
   }
 
-  #wait(problem: string): Promise<void> {
-    this.#waiting = Promise.withResolvers()
-    const { promise } = this.#waiting
+  #waitForPeer(problem: string): Promise<void> {
+    this.#pendingWrite = Promise.withResolvers()
+    const { promise } = this.#pendingWrite
     return this.hasWriteTimeout ? this.watch(promise, problem) : promise
   }
 
   #abort(code: number): void {
     this.#sending = 'over'
-    this.#waiting = undefined
+    this.#pendingWrite = undefined
     this.#port.dispatch({ kind: 'reset', stream: this.id, code })
-    this.#endIfOver()
+    this.#releaseIfOver()
   }
 
-  #endIfOver(): void {
+  #releaseIfOver(): void {
     if (this.#sending === 'open' || this.#receiving === 'open') {
       return
     }
@@ -456,16 +466,4 @@ function toBytes(chunk: unknown): Uint8Array {
   }
 
   throw new TypeError('a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer')
-}
-
-/**
- * Converts the reason for an abort or cancel into a reset code. The reason can be any value, but
- * only numbers can be sent to the peer.
- */
-function toResetCode(reason: unknown): number {
-  return isResetCode(reason) ? reason : 0
-}
-
-function isResetCode(value: unknown): value is number {
-  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= CODE_MAX
 }

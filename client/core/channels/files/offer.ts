@@ -25,7 +25,7 @@ export interface FileOffer {
   readonly hash: string
   /** Identifies the call of `sendFile` among those of the sending endpoint. */
   readonly call: number
-  /** True if this endpoint has accepted the offer before. */
+  /** True if the receiving endpoint has accepted the offer before. */
   readonly isResumed: boolean
 }
 
@@ -33,14 +33,16 @@ export interface FileOffer {
 export function parseOffer(value: unknown): FileOffer {
   const offer = (value ?? {}) as FileOffer
   const { name, type, size, hash, call } = offer
-  const hasTypes = [name, type, hash].every((text) => typeof text === 'string')
-  if (!hasTypes || !SHA256_HEX.test(hash) || !isOffset(size) || !isOffset(call)) {
+  const hasStrings = [name, type, hash].every((text) => typeof text === 'string')
+  const hasNumbers = isOffset(size) && isOffset(call)
+  if (!hasStrings || !hasNumbers || !SHA256_HEX.test(hash)) {
     throw new RangeError('the header does not describe a file')
   }
 
   return { ...offer, name: name.replace(/^.*[\\/]/s, '') }
 }
 
+/** True for a whole number from 0 to `max`. */
 export function isOffset(value: unknown, max = Number.MAX_SAFE_INTEGER): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0 && (value as number) <= max
 }

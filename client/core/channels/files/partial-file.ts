@@ -18,8 +18,8 @@ import { type FileOffer, PART_BYTES } from './offer.ts'
  * deleted to make room.
  */
 const STORED_PARTS_MAX = 512
-const KEEP_MS = 7 * 24 * 3_600_000
-const INDEX = 'files/index/'
+const EXPIRY_MS = 7 * 24 * 3_600_000
+const INDEX_PREFIX = 'files/index/'
 
 interface IndexEntry {
   readonly writtenAtMs: number
@@ -37,28 +37,32 @@ export interface FileStorage {
 }
 
 export class PartialFile {
+  /** Undefined if nothing is stored: the identity is ephemeral, or the file has a single part. */
   readonly #store: FileStorage | undefined
   readonly #id: string
   readonly #size: number
   readonly #label: string
   /** How many parts may be stored. The last part never is, because it completes the file. */
-  readonly #storedMax: number
+  readonly #storedPartsMax: number
+  /** The complete parts so far. */
   readonly #parts: Blob[] = []
+  /** The part that is being filled. */
   #buffer: Uint8Array<ArrayBuffer> | undefined
-  #filled = 0
+  #bufferedBytes = 0
+  /** The write of the latest part. The next write waits for it. */
   #writing: Promise<void> | undefined
 
   constructor(store: FileStorage | undefined, id: string, { name, type, size }: FileOffer) {
-    this.#storedMax = Math.min(STORED_PARTS_MAX, Math.ceil(size / PART_BYTES) - 1)
-    this.#store = this.#storedMax > 0 ? store : undefined
+    this.#storedPartsMax = Math.min(STORED_PARTS_MAX, Math.ceil(size / PART_BYTES) - 1)
+    this.#store = this.#storedPartsMax > 0 ? store : undefined
     this.#id = id
     this.#size = size
     this.#label = JSON.stringify([name, type])
   }
 
   /**
-   * Applications take a result above 0 for the user's consent, so parts that were accepted under
-   * another name or type do not count.
+   * Returns how much of the file an earlier page has stored. Applications take a result above 0 for
+   * the user's consent, so parts that were accepted under another name or type do not count.
    */
   async storedBytes(): Promise<number> {
     const entry = await this.#readEntry()
@@ -67,7 +71,7 @@ export class PartialFile {
 
   /** Loads the stored parts, and resolves to their size. */
   async load(): Promise<number> {
-    while (this.#parts.length < this.#storedMax) {
+    while (this.#parts.length < this.#storedPartsMax) {
       const key = partKey(this.#id, this.#parts.length)
       const part = await this.#store?.storage.get(key).catch(this.#store.onFailure)
       if (part === undefined) {
@@ -83,19 +87,21 @@ export class PartialFile {
   async append(bytes: Uint8Array): Promise<void> {
     this.#buffer ??= new Uint8Array(Math.min(PART_BYTES, this.#size))
 
-    const fits = bytes.subarray(0, PART_BYTES - this.#filled)
-    this.#buffer.set(fits, this.#filled)
-    this.#filled += fits.length
+    const fitting = bytes.subarray(0, PART_BYTES - this.#bufferedBytes)
+    this.#buffer.set(fitting, this.#bufferedBytes)
+    this.#bufferedBytes += fitting.length
 
-    if (this.#filled < PART_BYTES) {
+    if (this.#bufferedBytes < PART_BYTES) {
       return
     }
 
-    this.#filled = 0
-
+    // The part is complete. Store it, and then continue with the bytes that did not fit.
     const part = this.#buffer
+    this.#bufferedBytes = 0
+
     if (this.#store !== undefined) {
-      // The storage is still reading this buffer while the next part arrives. A Blob makes a copy.
+      // The storage will still be reading this buffer while the next part arrives. Without a
+      // storage, we can reuse it, because the Blob makes a copy.
       this.#buffer = undefined
     }
 
@@ -103,15 +109,16 @@ export class PartialFile {
     this.#parts.push(new Blob([part]))
     await this.#writing
 
-    if (this.#store !== undefined && index < this.#storedMax) {
+    if (this.#store !== undefined && index < this.#storedPartsMax) {
       this.#writing = this.#write(this.#store.storage, index, part).catch(this.#store.onFailure)
     }
 
-    return this.append(bytes.subarray(fits.length))
+    return this.append(bytes.subarray(fitting.length))
   }
 
+  /** Returns the complete file, and deletes its stored parts. */
   async finish(name: string, type: string): Promise<File> {
-    const lastPart = this.#buffer?.subarray(0, this.#filled) ?? ''
+    const lastPart = this.#buffer?.subarray(0, this.#bufferedBytes) ?? ''
     const file = new File([...this.#parts, lastPart], name, { type })
 
     // A browser that has no room for a Blob says so only when the Blob is read.
@@ -124,14 +131,16 @@ export class PartialFile {
 
     await this.#writing
     await this.#store?.storage
-      .commit(removal(this.#id, this.#storedMax))
+      .commit(deletionChanges(this.#id, this.#storedPartsMax))
       .catch(this.#store.onFailure)
 
     return file
   }
 
   async #readEntry(): Promise<IndexEntry | undefined> {
-    const bytes = await this.#store?.storage.get(INDEX + this.#id).catch(this.#store.onFailure)
+    const bytes = await this.#store?.storage
+      .get(INDEX_PREFIX + this.#id)
+      .catch(this.#store.onFailure)
     return bytes && decodeEntry(bytes)
   }
 
@@ -149,14 +158,14 @@ export class PartialFile {
 
     const entry = encodeEntry({
       writtenAtMs: wallClockMs(),
-      storedMax: this.#storedMax,
+      storedMax: this.#storedPartsMax,
       stored: Math.max(stored, index + 1),
       label: this.#label,
     })
     await storage.commit(
       new Map([
         [partKey(this.#id, index), part],
-        [INDEX + this.#id, entry],
+        [INDEX_PREFIX + this.#id, entry],
       ]),
     )
 
@@ -166,16 +175,17 @@ export class PartialFile {
 
 /** Keeps the most recently written files that fit into the limit and have not expired. */
 async function deleteOldFiles(storage: Storage): Promise<void> {
-  const entries = await storage.list(INDEX)
+  const entries = await storage.list(INDEX_PREFIX)
   const newestFirst = entries
-    .map(([key, bytes]) => ({ id: key.slice(INDEX.length), ...decodeEntry(bytes) }))
+    .map(([key, bytes]) => ({ id: key.slice(INDEX_PREFIX.length), ...decodeEntry(bytes) }))
     .sort((a, b) => b.writtenAtMs - a.writtenAtMs)
 
   let totalParts = 0
   for (const { id, writtenAtMs, storedMax, stored } of newestFirst) {
     totalParts += stored
-    if (totalParts > STORED_PARTS_MAX || wallClockMs() > writtenAtMs + KEEP_MS) {
-      await storage.commit(removal(id, storedMax))
+    const hasExpired = wallClockMs() > writtenAtMs + EXPIRY_MS
+    if (totalParts > STORED_PARTS_MAX || hasExpired) {
+      await storage.commit(deletionChanges(id, storedMax))
     }
   }
 }
@@ -194,9 +204,9 @@ function partKey(id: string, index: number): string {
 }
 
 /** Returns the changes that delete a file's parts and its index entry. */
-function removal(id: string, parts: number): Map<string, undefined> {
+function deletionChanges(id: string, parts: number): Map<string, undefined> {
   const partKeys = Array.from({ length: parts }, (_, index) => partKey(id, index))
-  const keys = [INDEX + id, ...partKeys]
+  const keys = [INDEX_PREFIX + id, ...partKeys]
 
   return new Map(keys.map((key) => [key, undefined]))
 }

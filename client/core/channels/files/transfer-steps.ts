@@ -14,10 +14,10 @@ export function stalledError(ms: number): WaypostError {
   return new WaypostError('timeout', `the file transfer made no progress for ${ms} ms`)
 }
 
-export function leftError(role: 'sender' | 'receiver'): WaypostError {
+export function leftError(peerRole: 'sender' | 'receiver'): WaypostError {
   const hint =
     'Send the file again when the peer is back. Between persistent identities, it continues where it stopped.'
-  return new WaypostError('peer-unreachable', `the ${role} left before the file was complete`, {
+  return new WaypostError('peer-unreachable', `the ${peerRole} left before the file was complete`, {
     hint,
   })
 }
@@ -25,34 +25,36 @@ export function leftError(role: 'sender' | 'receiver'): WaypostError {
 /**
  * Rewords a reset, which on the stream of a file can only mean that the other side has given up.
  */
-export function explainReset(error: unknown, role: 'sender' | 'receiver'): unknown {
+export function explainReset(error: unknown, peerRole: 'sender' | 'receiver'): unknown {
   if ((error as WaypostError).code !== 'reset') {
     return error
   }
 
   const hint = 'It aborted its call, closed the room, or could not read or store the file.'
-  return new WaypostError('reset', `the ${role} cancelled the file transfer`, { hint })
+  return new WaypostError('reset', `the ${peerRole} cancelled the file transfer`, { hint })
 }
 
 /**
- * Waits for one step of a transfer. Rejects with `peer-unreachable` when the peer has left for
- * good, and with `timeout` when the transfer stalls. `role` is the peer's. An explicit `timeoutMs`
- * is strict: it also counts outages.
+ * Waits for one step of a transfer, such as a read or a write. Rejects with `peer-unreachable` when
+ * the peer has left for good, and with `timeout` when the transfer stalls. An explicit `timeoutMs`
+ * is strict: it also counts outages. `stream` returns the current stream, which changes when the
+ * transfer is resumed.
  */
 export function waitForStep<Result>(
   step: Promise<Result>,
   stream: () => PeerStream,
-  role: 'sender' | 'receiver',
+  peerRole: 'sender' | 'receiver',
   timeoutMs: number | undefined,
 ): Promise<Result> {
-  const { promise: failed, reject } = Promise.withResolvers<never>()
+  const failure = Promise.withResolvers<never>()
+  const expectsData = peerRole === 'sender'
 
   const perform = (effect: StallEffect): void => {
     switch (effect.kind) {
       case 'inspect':
         return runner.dispatch({
           kind: 'inspected',
-          progressAtMs: stream().progressAtMs(role === 'sender'),
+          progressAtMs: stream().progressAtMs(expectsData),
           hasPeerLeft: stream().remote.hasLeft(),
         })
 
@@ -63,15 +65,15 @@ export function waitForStep<Result>(
         return
 
       case 'peerLeft':
-        return reject(leftError(role))
+        return failure.reject(leftError(peerRole))
 
       case 'stalled':
-        return reject(stalledError(effect.forMs))
+        return failure.reject(stalledError(effect.forMs))
     }
   }
 
   const runner = new MachineRunner<StallInput, StallEffect>(new StallDetector(timeoutMs), perform)
   runner.dispatch({ kind: 'start' })
 
-  return Promise.race([step, failed]).finally(() => runner.stop())
+  return Promise.race([step, failure.promise]).finally(() => runner.stop())
 }

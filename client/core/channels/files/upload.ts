@@ -1,0 +1,273 @@
+// Sends a file to one recipient, and resumes it after an interruption. offer.ts describes the wire
+// format.
+//
+// When its stream is lost, the upload waits for the same endpoint (a tab or a process) to return,
+// and continues without involving either application. If a new endpoint of the same peer appears
+// instead, the peer has probably reloaded its page, so that endpoint gets a fresh offer. No other
+// peer is ever offered the file.
+
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../../protocol/core/base/promises.ts'
+import { readStream } from '../../../../protocol/core/base/read-stream.ts'
+import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import { TICK_MS } from '../../../../protocol/core/channels/stall-detector.ts'
+import type { RoomFileOptions } from '../../api.ts'
+import { nowMs } from '../../base/clock.ts'
+import type { Endpoint } from '../../base/types.ts'
+import { TIMED_OUT } from '../../streams/reset-codes.ts'
+import type { PeerStream } from '../../streams/stream.ts'
+import { tryDecodeCbor } from '../messages.ts'
+import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
+import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
+import { explainReset, leftError, stalledError, waitForStep } from './transfer-steps.ts'
+
+/** The size of one write, and so the step in which progress is reported. */
+const WRITE_BYTES = 64 * 1_024
+/** An answer is one number. */
+const ANSWER_BYTES_MAX = 9
+/**
+ * After an outage, the receiver may list us later than we list it. This many refusals in a row mean
+ * that it does not want us.
+ */
+const REFUSALS_MAX = 30
+
+/** What the uploads of one call share. */
+export interface SendFileCall {
+  readonly owner: TransferOwner
+  readonly channel: string
+  readonly file: Blob
+  readonly offer: Omit<FileOffer, 'isResumed'>
+  readonly options: RoomFileOptions
+  /**
+   * The connection ids of the endpoints that cannot be a recipient's reloaded page, because they
+   * existed before the first offer or have had an offer since.
+   */
+  readonly knownEndpoints: Set<string>
+}
+
+/** Sends the file to one recipient, over as many streams as that takes. */
+export class Upload {
+  readonly #call: SendFileCall
+  readonly #onProgress: (fraction: number) => void
+  #endpoint: Endpoint
+  /** The stream of the latest offer that was accepted. Unset until then. */
+  #stream!: PeerStream
+  /** When we last began a write. During an outage, the caller's timeout counts from then. */
+  #progressAtMs = 0
+
+  constructor(call: SendFileCall, endpoint: Endpoint, onProgress: (fraction: number) => void) {
+    this.#call = call
+    this.#endpoint = endpoint
+    this.#onProgress = onProgress
+  }
+
+  /** Resolves when the receiver has confirmed the whole file. */
+  async run(): Promise<undefined> {
+    const { owner, options } = this.#call
+    const endpoint = findRecipient(owner, this.#endpoint)
+    let offset = await this.#offer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
+
+    for (;;) {
+      try {
+        return await this.#send(offset)
+      } catch (error) {
+        abortStream(this.#stream, error)
+
+        const isOutage = (error as WaypostError).code === 'peer-unreachable'
+        if (!isOutage) {
+          throw explainReset(error, 'receiver')
+        }
+      }
+
+      offset = await this.#resume()
+    }
+  }
+
+  /** Resolves to the offset from which the endpoint wants the file. */
+  async #offer(
+    endpoint: Endpoint,
+    { isResumed, timeoutMs }: { isResumed: boolean; timeoutMs: number | undefined },
+  ): Promise<number> {
+    const { owner, channel, offer, options, knownEndpoints } = this.#call
+    const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
+    const header = [channel, { ...offer, isResumed }]
+
+    const stream = await openWithHeader(owner, endpoint, header, limits)
+
+    // `waitForStep` times the writes instead, and we never reuse a part that we have written.
+    stream.hasWriteTimeout = false
+    stream.ownsChunks = true
+
+    // The endpoints that exist at the time of the first offer are other tabs, not reloaded pages.
+    const isFirstOffer = this.#stream === undefined
+    if (isFirstOffer) {
+      for (const { connectionId } of stream.remote.siblings()) {
+        knownEndpoints.add(connectionId)
+      }
+    }
+
+    try {
+      // A resumed offer is answered by the peer's client, and a new one by its application.
+      const answer = readOffset(stream, offer.size)
+      const offset = await (isResumed
+        ? waitForStep(answer, () => stream, 'receiver', timeoutMs)
+        : stream.watch(answer, 'the receiver did not answer the offer of the file'))
+      this.#endpoint = endpoint
+      this.#stream = stream
+
+      return offset
+    } catch (error) {
+      abortStream(stream, error)
+
+      const { code, cause } = error as WaypostError
+      const isDeclined = code === 'reset' && cause === DECLINED
+      if (!isDeclined) {
+        throw explainReset(error, 'receiver')
+      }
+
+      throw new WaypostError('declined', 'the receiver declined the file', {
+        hint: 'It called `decline()`.',
+      })
+    }
+  }
+
+  /** Writes the file from `offset` on, and waits for the confirmation of its last byte. */
+  async #send(offset: number): Promise<undefined> {
+    const { file, options } = this.#call
+    const writer = this.#stream.writable.getWriter()
+    const wait = (step: Promise<unknown>) =>
+      waitForStep(step, () => this.#stream, 'receiver', options.timeoutMs)
+
+    for (let position = offset; position < file.size; position += PART_BYTES) {
+      const part = await readPart(file, position)
+
+      for (let start = 0; start < part.length; start += WRITE_BYTES) {
+        this.#progressAtMs = nowMs()
+        this.#onProgress((position + start) / file.size)
+        await wait(writer.write(part.subarray(start, start + WRITE_BYTES)))
+      }
+    }
+
+    this.#progressAtMs = nowMs()
+
+    // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed`
+    // rejects with the real cause.
+    await wait(Promise.all([writer.closed, writer.close()]))
+    this.#onProgress(1)
+    return undefined
+  }
+
+  /** Waits until the receiver, or its reloaded page, has answered a new offer. */
+  async #resume(): Promise<number> {
+    const { options, knownEndpoints } = this.#call
+    const { remote } = this.#stream
+    const isReloadedPage = (other: Endpoint) =>
+      !knownEndpoints.has(other.connectionId) && this.#isInRoom(other)
+
+    let refusals = 0
+
+    // A peer that has only lost its connection is waited for indefinitely. `goneMs` counts the time
+    // since it has left, during which a reloaded page may still appear.
+    for (let goneMs = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
+      checkSignal(options.signal)
+
+      const remainingMs = this.#checkTimeout()
+      goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
+
+      const isBack = this.#isInRoom(this.#endpoint)
+      const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isReloadedPage)
+      if (endpoint === undefined) {
+        continue
+      }
+
+      knownEndpoints.add(endpoint.connectionId)
+
+      try {
+        return await this.#offer(endpoint, { isResumed: isBack, timeoutMs: remainingMs })
+      } catch (error) {
+        const { code, cause } = error as WaypostError
+
+        // An unanswered offer may have gone to another tab, while the receiver is merely offline.
+        const mayBeAnotherTab = !isBack && !remote.hasLeft()
+        if (code === 'timeout' && mayBeAnotherTab) {
+          continue
+        }
+
+        // We try again after another outage, and while the receiver does not list us as a member
+        // yet. Any other error is final.
+        if (code !== 'peer-unreachable') {
+          refusals += 1
+          const isTemporary = cause === 'not-a-member' && refusals <= REFUSALS_MAX
+          if (!isTemporary) {
+            throw error
+          }
+        }
+
+        // This new endpoint has had no chance to answer, so it may get another offer.
+        if (!isBack) {
+          knownEndpoints.delete(endpoint.connectionId)
+        }
+      }
+    }
+
+    throw leftError('receiver')
+  }
+
+  /** Returns what is left of the caller's timeout, if it has set one. Throws if nothing is. */
+  #checkTimeout(): number | undefined {
+    const { timeoutMs } = this.#call.options
+    if (timeoutMs === undefined) {
+      return undefined
+    }
+
+    const remainingMs = this.#progressAtMs + timeoutMs - nowMs()
+    if (remainingMs <= 0) {
+      throw stalledError(timeoutMs)
+    }
+
+    return remainingMs
+  }
+
+  /** Throws if the room or the client is closed. */
+  #isInRoom(endpoint: Endpoint): boolean {
+    try {
+      return this.#call.owner.endpointOf(endpoint).connectionId === endpoint.connectionId
+    } catch (error) {
+      if ((error as WaypostError).code === 'peer-unreachable') {
+        return false
+      }
+
+      throw error
+    }
+  }
+}
+
+/**
+ * Tells the receiver, which would otherwise keep waiting. This has no effect on a stream that has
+ * already failed.
+ */
+function abortStream(stream: PeerStream, error: unknown): void {
+  const failure = error as WaypostError
+  stream.breakOff(failure, failure.code === 'timeout' ? TIMED_OUT : 0)
+}
+
+/** Reads the receiver's answer to an offer: the position from which it wants the file. */
+async function readOffset(stream: PeerStream, size: number): Promise<number> {
+  const answer = await readStream(stream.readable, ANSWER_BYTES_MAX)
+  const [offset] = tryDecodeCbor(answer ?? new Uint8Array())
+  if (isOffset(offset, size)) {
+    return offset
+  }
+
+  throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
+}
+
+/** A file that has changed on disk can no longer be read, so its contents always match the hash. */
+export async function readPart(file: Blob, position: number): Promise<Uint8Array<ArrayBuffer>> {
+  try {
+    return new Uint8Array(await file.slice(position, position + PART_BYTES).arrayBuffer())
+  } catch (cause) {
+    const hint = 'It may have been changed or deleted. `cause` has the details.'
+    throw new WaypostError('storage-failed', 'the file could not be read', { cause, hint })
+  }
+}

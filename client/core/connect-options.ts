@@ -1,0 +1,119 @@
+// Checks the platform and the arguments of `connect()`. This is part of a page's first script.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
+import { TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
+import type { ConnectOptions } from './api.ts'
+import { checkDuration, checkOptions } from './base/options.ts'
+import type { ClientOptions } from './client-parts.ts'
+
+export const CONNECT_OPTIONS = [
+  'features',
+  'network',
+  'relayOnly',
+  'identity',
+  'token',
+  'auth',
+  'replace',
+  'iceServers',
+  'joinTimeoutMs',
+  'signal',
+  'traceparent',
+  'debug',
+] as const
+
+/** `waypost/node` adds `directory`. */
+const LOGIN_OPTIONS = ['secret', 'directory']
+
+/**
+ * Checks the newest APIs that the client uses, and the one that React Native lacks.
+ * docs/browsers.md lists the versions that have them.
+ */
+export function checkPlatform(): void {
+  const needed = {
+    'Promise.withResolvers': Promise.withResolvers,
+    'AbortSignal.any': globalThis.AbortSignal?.any,
+    'URL.canParse': URL.canParse,
+    'crypto.getRandomValues': globalThis.crypto?.getRandomValues,
+    WebSocket: globalThis.WebSocket,
+  }
+
+  for (const [name, api] of Object.entries(needed)) {
+    if (!api) {
+      throw new WaypostError('unsupported', `this runtime has no ${name}`)
+    }
+  }
+}
+
+/**
+ * Throws if an argument is invalid. Returns the edges' URLs, and the settings with their defaults.
+ */
+export function parseOptions(edge: string | readonly string[], options: ConnectOptions) {
+  const hasLogin = Boolean(options?.auth)
+  checkOptions('connect', options, [...CONNECT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
+  checkDuration('connect: joinTimeoutMs', options.joinTimeoutMs, TIMEOUT_MAX_MS)
+
+  const { network = DEFAULT_NETWORK, relayOnly = false, features = [] } = options
+  if (typeof network !== 'string') {
+    throw new TypeError('connect: network must be a string')
+  }
+
+  if (!isNetworkName(network)) {
+    throw new RangeError(`connect: network is not well formed: ${JSON.stringify(network)}`)
+  }
+
+  if (options.replace && !options.identity && !hasLogin) {
+    throw new TypeError('connect: replace needs an identity')
+  }
+
+  if (typeof relayOnly !== 'boolean') {
+    throw new TypeError('connect: relayOnly must be a boolean')
+  }
+
+  if (options.traceparent !== undefined && typeof options.traceparent !== 'function') {
+    throw new TypeError('connect: traceparent must be a function')
+  }
+
+  if (!Array.isArray(features) || features.some((feature) => typeof feature?.load !== 'function')) {
+    throw new TypeError('connect: features must be an array of imported features, such as [mail]')
+  }
+
+  const urls = [edge].flat().map((address) => parseEdgeUrl(address))
+  if (urls.length === 0) {
+    throw new TypeError('connect: the list of edges is empty')
+  }
+
+  // The reason why this client makes no direct connections, if it makes none.
+  const withoutWebRtc = typeof RTCPeerConnection === 'function' ? undefined : 'no-webrtc'
+  const notDirect: ClientOptions['notDirect'] = relayOnly ? 'relay-only' : withoutWebRtc
+  const { joinTimeoutMs, traceparent, replace } = options
+
+  // The core fills in `iceServers`, once it has checked them.
+  return { urls, network, notDirect, iceServers: undefined, joinTimeoutMs, traceparent, replace }
+}
+
+function parseEdgeUrl(edge: string): URL {
+  let url: URL
+  try {
+    // In a browser, the edge's URL may be relative to the page.
+    url = new URL(edge, typeof location === 'undefined' ? undefined : location.href)
+  } catch {
+    throw new TypeError(`connect: the edge must be a URL, not ${JSON.stringify(edge)}`)
+  }
+
+  if (url.protocol !== 'https:' && url.protocol !== 'http:') {
+    throw new TypeError('connect: the edge must be an https: or http: URL')
+  }
+
+  if (url.username !== '' || url.password !== '') {
+    throw new TypeError("connect: the edge's URL must not contain a user name or password")
+  }
+
+  if (!url.pathname.endsWith('/')) {
+    url.pathname += '/'
+  }
+
+  url.search = ''
+  url.hash = ''
+  return url
+}

@@ -1,0 +1,44 @@
+// Remembers the message numbers of rooms that we have left. Members may not notice that we left and
+// joined again, so the numbers in both directions must continue from where they stopped.
+
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
+import { type Handover, newHandover } from '../../../protocol/core/room/delivery/outbox-state.ts'
+import type { ReceivedMessage } from '../channels/messages.ts'
+
+/** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
+const FORMER_ROOMS_MAX = 16
+
+export interface FormerRoom {
+  /** The state with which the next outbox begins. */
+  handover: Handover
+  readonly inbox: RoomInbox<ReceivedMessage>
+}
+
+export class FormerRooms {
+  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
+    // Called when the oldest room is evicted to make space.
+    this.#evictedCountMax = Math.max(
+      this.#evictedCountMax,
+      ...handover.streams.map(({ count }) => count),
+    )
+  })
+  /** An upper bound on the message numbers used in rooms that have been evicted from `#rooms`. */
+  #evictedCountMax = 0
+
+  /**
+   * Removes and returns a room's state. An unknown room may be one that was evicted, so its numbers
+   * begin above all that those have used.
+   */
+  take(room: string, connectionId: string): FormerRoom {
+    const former = this.#rooms.get(room)
+    this.#rooms.delete(room)
+    return (
+      former ?? { handover: newHandover(this.#evictedCountMax), inbox: new RoomInbox(connectionId) }
+    )
+  }
+
+  store(room: string, former: FormerRoom): void {
+    this.#rooms.set(room, former)
+  }
+}
