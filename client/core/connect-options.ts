@@ -2,9 +2,8 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
-import { TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import type { ConnectOptions } from './api.ts'
-import { checkDuration, checkOptions } from './base/options.ts'
+import { checkOptions } from './base/options.ts'
 import type { ClientOptions } from './client-parts.ts'
 
 export const CONNECT_OPTIONS = [
@@ -16,7 +15,6 @@ export const CONNECT_OPTIONS = [
   'auth',
   'replace',
   'iceServers',
-  'joinTimeoutMs',
   'signal',
   'traceparent',
   'debug',
@@ -51,7 +49,6 @@ export function checkPlatform(): void {
 export function parseOptions(edge: string | readonly string[], options: ConnectOptions) {
   const hasLogin = Boolean(options?.auth)
   checkOptions('connect', options, [...CONNECT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
-  checkDuration('connect: joinTimeoutMs', options.joinTimeoutMs, TIMEOUT_MAX_MS)
 
   const { network = DEFAULT_NETWORK, relayOnly = false, features = [] } = options
   if (typeof network !== 'string') {
@@ -86,10 +83,10 @@ export function parseOptions(edge: string | readonly string[], options: ConnectO
   // The reason why this client makes no direct connections, if it makes none.
   const withoutWebRtc = typeof RTCPeerConnection === 'function' ? undefined : 'no-webrtc'
   const notDirect: ClientOptions['notDirect'] = relayOnly ? 'relay-only' : withoutWebRtc
-  const { joinTimeoutMs, traceparent, replace } = options
+  const { traceparent, replace } = options
 
   // The core fills in `iceServers`, once it has checked them.
-  return { urls, network, notDirect, iceServers: undefined, joinTimeoutMs, traceparent, replace }
+  return { urls, network, notDirect, iceServers: undefined, traceparent, replace }
 }
 
 function parseEdgeUrl(edge: string): URL {

@@ -143,10 +143,7 @@ export class Call {
 
       this.#watchBlockage()
 
-      if (
-        connection.connectionState === 'disconnected' ||
-        connection.connectionState === 'failed'
-      ) {
+      if (hasLostPath(connection)) {
         this.reconnect()
       }
     }
@@ -428,10 +425,7 @@ export class Call {
     const connection = this.#connection
     if (connection?.signalingState === 'have-local-offer') {
       this.#sendDescription(connection)
-    } else if (
-      connection?.connectionState === 'disconnected' ||
-      connection?.connectionState === 'failed'
-    ) {
+    } else if (hasLostPath(connection)) {
       this.reconnect()
     }
   }
@@ -501,4 +495,9 @@ export class Call {
       })
       .catch(failed)
   }
+}
+
+function hasLostPath(connection: RTCPeerConnection | undefined): boolean {
+  const state = connection?.connectionState
+  return state === 'disconnected' || state === 'failed'
 }

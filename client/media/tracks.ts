@@ -85,6 +85,6 @@ export async function scaleVideo(sender: RTCRtpSender, receivers: number): Promi
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
 
   // This fails during a negotiation. The parameters are set again when the streams or receivers
-  // replacement change.
+  // next change.
   await sender.setParameters(parameters).catch(() => {})
 }
