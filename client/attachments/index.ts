@@ -2,7 +2,7 @@
 // code is loaded by the first call of `attachments` or `document.attach()`.
 
 import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'
-import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'
+import { chunkCount } from '../../protocol/attachments/layout.ts'
 import {
   ATTACHMENT_BYTES_MAX,
   ATTACHMENT_ID_BYTES,
@@ -31,7 +31,8 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-import { CACHED_FILE_BYTES_MAX, cacheChunk, cachedChunk } from './chunk-cache.ts'
+import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
+import { ChunkReader } from './chunk-reader.ts'
 import { type AttachmentRequest, getAttachmentEdge, getProgress, request } from './requests.ts'
 
 export type {
@@ -60,10 +61,10 @@ export async function upload(
   options: AttachmentUploadOptions = {},
   document?: OwningDocument,
 ): Promise<Attachment> {
-  const what = document ? 'attach' : 'upload'
-  checkOptions(what, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
-  checkDuration(`${what}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
-  checkFile(what, file)
+  const callName = document ? 'attach' : 'upload'
+  checkOptions(callName, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
+  checkDuration(`${callName}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
+  checkFile(callName, file)
 
   const host = getFeatureHost(waypost, 'attachments')
   const { size } = file
@@ -75,7 +76,7 @@ export async function upload(
     query.ttlMs = `${Math.ceil(options.ttlMs)}`
   }
 
-  const firstHash = await withinLimits(host, what, options, async (signal) => {
+  const firstHash = await withinLimits(host, callName, options, async (signal) => {
     const cipher = await ChunkCipher.create(host.suite, key, size)
     let nextHash = END_OF_CHAIN
 
@@ -86,7 +87,11 @@ export async function upload(
       const { sealed, hash } = await cipher.seal(index, { bytes, nextHash })
 
       const chunk = { index, length: sealed.length }
-      await change(host, { method: 'PUT', address, chunk, query, body: sealed, signal }, document)
+      await sendChange(
+        host,
+        { method: 'PUT', address, chunk, query, body: sealed, signal },
+        document,
+      )
       nextHash = hash
       options.onProgress?.(index === 0 ? 1 : (size - start) / size)
     }
@@ -112,6 +117,8 @@ export async function download(
   checkOptions('download', options, [...TRANSFER_OPTIONS, 'maxBytes', 'cache'])
 
   const { maxBytes = DOWNLOAD_BYTES_DEFAULT, onProgress } = options
+
+  // The comparison is negated so that it also rejects NaN.
   if (typeof maxBytes !== 'number' || !(maxBytes >= 0)) {
     throw new TypeError('download: maxBytes must be a number of bytes')
   }
@@ -173,13 +180,13 @@ export async function remove(
   options: AttachmentCallOptions = {},
   document?: OwningDocument,
 ): Promise<void> {
-  const what = document ? 'detach' : 'delete'
-  checkOptions(what, options, CALL_OPTIONS)
+  const callName = document ? 'detach' : 'delete'
+  checkOptions(callName, options, CALL_OPTIONS)
 
-  const address = addressWithin(what, attachment, document)
+  const address = checkedAddress(callName, attachment, document)
   const host = getFeatureHost(waypost, 'attachments')
-  await withinLimits(host, what, options, (signal) =>
-    change(host, { method: 'DELETE', address, signal }, document),
+  await withinLimits(host, callName, options, (signal) =>
+    sendChange(host, { method: 'DELETE', address, signal }, document),
   )
 }
 
@@ -196,10 +203,10 @@ export async function restore(
     throw new TypeError('attach: expected a File, a Blob, or the reference of an attachment')
   }
 
-  const address = addressWithin('attach', attachment, document)
+  const address = checkedAddress('attach', attachment, document)
   const host = getFeatureHost(waypost, 'attachments')
   await withinLimits(host, 'attach', options, (signal) =>
-    change(host, { method: 'PUT', address, signal }, document),
+    sendChange(host, { method: 'PUT', address, signal }, document),
   )
 
   return attachment
@@ -217,11 +224,11 @@ function newAddress(host: FeatureHost, document: OwningDocument | undefined) {
 }
 
 /** Returns the attachment's address, and throws unless it belongs where the caller expects. */
-function addressWithin(what: string, attachment: Attachment, document?: OwningDocument) {
+function checkedAddress(callName: string, attachment: Attachment, document?: OwningDocument) {
   const address = checkedReference(attachment)
   if (address.document !== document?.id || address.room !== document?.room) {
     const owner = document ? 'does not belong to this document' : 'belongs to a document'
-    throw new WaypostError('not-allowed', `${what}: the attachment ${owner}`, {
+    throw new WaypostError('not-allowed', `${callName}: the attachment ${owner}`, {
       hint: 'Use the methods of its own document, or `attachments.delete()` if it has none.',
     })
   }
@@ -229,76 +236,12 @@ function addressWithin(what: string, attachment: Attachment, document?: OwningDo
   return address
 }
 
-/** Downloads the chunks of one attachment in order, and follows their hash chain. */
-class ChunkReader {
-  usesCache = false
-  readonly #host: FeatureHost
-  readonly #reference: ParsedReference
-  readonly #cipher: ChunkCipher
-  readonly #onProgress: AttachmentTransferOptions['onProgress']
-  #index = 0
-  #hash: Uint8Array
-
-  static async open(
-    host: FeatureHost,
-    reference: ParsedReference,
-    onProgress: AttachmentTransferOptions['onProgress'],
-  ) {
-    const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
-    return new ChunkReader(host, reference, cipher, onProgress)
-  }
-
-  constructor(
-    host: FeatureHost,
-    reference: ParsedReference,
-    cipher: ChunkCipher,
-    onProgress: AttachmentTransferOptions['onProgress'],
-  ) {
-    this.#host = host
-    this.#reference = reference
-    this.#cipher = cipher
-    this.#onProgress = onProgress
-    this.#hash = reference.hash
-  }
-
-  get isDone(): boolean {
-    return this.#index === chunkCount(this.#reference.size)
-  }
-
-  async next(signal: AbortSignal): Promise<Uint8Array> {
-    const address = this.#reference
-    const { size } = address
-    const index = this.#index
-    const chunk = { index, length: sealedLength(size, index) }
-
-    // A cache that fails must not fail the download.
-    const { storage } = this.#host
-    const report = this.#host.report.failure('caching an attachment')
-    const cached = this.usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
-
-    const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
-    const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
-    if (opened === undefined) {
-      const position = `${index + 1} of ${chunkCount(size)}`
-      throw new WaypostError('damaged', `chunk ${position} of the attachment is damaged`, {
-        hint: 'The stored file does not match its reference. Ask its sender to attach it again.',
-      })
-    }
-
-    if (this.usesCache && cached === undefined) {
-      await cacheChunk(storage, this.#hash, sealed).catch(report)
-    }
-
-    this.#index += 1
-    this.#hash = opened.nextHash
-    this.#onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
-
-    return opened.bytes
-  }
-}
-
 /** Sends a request that changes an attachment. A document's attachment needs a writer's key. */
-async function change(host: FeatureHost, details: AttachmentRequest, document?: OwningDocument) {
+async function sendChange(
+  host: FeatureHost,
+  details: AttachmentRequest,
+  document?: OwningDocument,
+) {
   if (document === undefined) {
     await request(host, details)
   } else {
@@ -306,9 +249,13 @@ async function change(host: FeatureHost, details: AttachmentRequest, document?: 
   }
 }
 
+/**
+ * Runs `work` until the caller's timeout or signal ends it. Without a `timeoutMs`, it fails only
+ * once no request of this client has succeeded for a while.
+ */
 function withinLimits<Result>(
   host: FeatureHost,
-  what: string,
+  callName: string,
   { timeoutMs, signal }: AttachmentCallOptions,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
@@ -320,16 +267,16 @@ function withinLimits<Result>(
         ? `made no progress for ${DEFAULT_TIMEOUT_MS} ms`
         : `did not finish in ${timeoutMs} ms`
 
-    return new WaypostError('timeout', `${what} ${problem}${reason}`, { cause })
+    return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
   }
 
   const progressAtMs = () => getProgress(host).atMs
-  return within(what, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
+  return within(callName, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
 }
 
-function checkFile(what: string, file: Blob): void {
+function checkFile(callName: string, file: Blob): void {
   if (!(file instanceof Blob)) {
-    throw new TypeError(`${what}: expected a File or a Blob`)
+    throw new TypeError(`${callName}: expected a File or a Blob`)
   }
 
   if (file.size > ATTACHMENT_BYTES_MAX) {

@@ -70,6 +70,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
       return answer.body
     }
 
+    // No answer means an outage, which we wait out. An error is retried only if it is temporary.
     let delayMs = backoffMs(retry, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
     if (answer !== undefined) {
       const { error, retryAfterMs } = parseRefusal(host, answer)
@@ -107,6 +108,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
       body: (body as Uint8Array<ArrayBuffer> | undefined) ?? null,
       headers: accessKey === undefined ? {} : { [ACCESS_KEY_HEADER]: toBase64url(accessKey) },
       withPass: true,
+      // The token must cover the attachment's room, or its document if that has no room.
       room: address.room ?? (address.document && DOCUMENT_SCOPE + address.document),
       signal,
     })
@@ -146,6 +148,7 @@ function parseRefusal(host: FeatureHost, { status, body }: Answer) {
   const text = new TextDecoder().decode(body)
   const { code, message = '', retryAfterMs } = edgeErrorOf(parseJsonFields(text))
 
+  // The edge's message for these two already tells the user what to do.
   const hasOwnAdvice = code === 'not-found' || (code === 'quota' && status === 409)
   const error = hasOwnAdvice
     ? refusalError(code, message)

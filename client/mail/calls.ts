@@ -3,30 +3,28 @@
 //
 // Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
 // peer without a persistent identity, and those that are too large for a mailbox.
+//
+// The *leader* is the one tab of this device that runs the outbox. A *link* is a live connection to
+// a peer's tab, which is called an *endpoint*.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
-import { type Endpoint, nowMs, setAlarm, type Via, within } from '../core/index.ts'
+import { type Endpoint, setAlarm, type Via } from '../core/index.ts'
 import { addressOf, getAccount, type RoutedMessage } from '../core/internals.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
+import { findUser } from './find-user.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import { createOwnCopy } from './own-copy.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
-import { isTemporary } from './user-lookups.ts'
 
 /** How many direct messages can wait for their `read` receipt. */
 const UNREAD_DIRECT_MAX = 4_096
-/** After this time, a message is stored without its user's key. A pinned user is found sooner. */
-const LOOKUP_WAIT_MS = 3_000
-
-type Recipient = Pick<OutgoingMessage, 'to' | 'userId' | 'formerIds'>
 
 interface Call {
   message: OutgoingMessage | UnaddressedMessage
@@ -34,6 +32,7 @@ interface Call {
   readonly result: PromiseWithResolvers<Via>
   /** Aborted when the message has left or failed. */
   readonly ended: AbortController
+  /** Whether the message went to the leader's outbox, or straight onto a link. */
   path: 'undecided' | 'mail' | 'direct'
   /** False once `send()` has timed out. A failure is then reported as a receipt. */
   isAwaited: boolean
@@ -50,6 +49,7 @@ export class Calls {
   readonly #deliveries: Deliveries
   readonly #lacksMailbox: (peer: PeerId) => boolean
   readonly #calls = new Map<string, Call>()
+  /** These two keep the messages to each recipient in the order of their calls. */
   readonly #toUsers = new OrderedTasks()
   readonly #toPeers = new OrderedTasks()
   readonly #unreadDirect = new BoundedMap<string, UnreadMessage>(UNREAD_DIRECT_MAX)
@@ -80,7 +80,7 @@ export class Calls {
       })
     }
 
-    const opening = this.#open(routed, deadlineMs)
+    const opening = this.#createCall(routed, deadlineMs)
 
     // A user may turn out to be any peer, so a message to either waits for those to the other kind.
     const isToUser = id === undefined
@@ -99,10 +99,12 @@ export class Calls {
 
   // ---- reports from the leader and from links ---------------------------------------------------
 
+  /** The message has reached a device or its mailbox. */
   sent(id: string, via: Via): void {
-    this.#take(id)?.result.resolve(via)
+    this.#endCall(id)?.result.resolve(via)
   }
 
+  /** The leader has found the user whom this tab could not look up. */
   addressed(id: string, to: PeerId): void {
     const call = this.#calls.get(id)
     if (call === undefined || call.message.to !== undefined) {
@@ -117,6 +119,7 @@ export class Calls {
     }
   }
 
+  /** The outbox has failed the message. That is ignored if it has taken a link in the meantime. */
   rejected(id: string, failure: Failure): void {
     const call = this.#calls.get(id)
     if (call?.path === 'mail') {
@@ -124,6 +127,7 @@ export class Calls {
     }
   }
 
+  /** Passes a receipt on to the application, or turns a failure into the rejection of its call. */
   receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
     const call = this.#calls.get(receipt.id)
     if (call === undefined || failure === undefined) {
@@ -142,15 +146,18 @@ export class Calls {
       this.divert(to)
     }
 
+    // No `receipt` event is due if the message now takes a link, or if `send()` can still reject.
+    // Otherwise `send()` has timed out, and the event is the only way to report the failure.
     if (call.path === 'direct' || call.isAwaited) {
       this.#deliveries.dismiss(receipt)
       this.rejected(receipt.id, failure)
     } else {
-      this.#take(receipt.id)?.result.reject(toError(failure, call.message))
+      this.#endCall(receipt.id)?.result.reject(toError(failure, call.message))
       this.#deliveries.report(receipt)
     }
   }
 
+  /** The peer's application has read a message that took a link directly. */
   handledDirectly(peer: PeerId, id: string): void {
     const unread = this.#unreadDirect.get(id)
     if (unread?.receipt.to === peer) {
@@ -200,17 +207,19 @@ export class Calls {
       'closed before the message was delivered; it may still be sent when this identity is used again'
 
     for (const [id, call] of this.#calls) {
+      // The outbox stores the message, so that the next run can send it.
       if (call.path === 'undecided') {
         this.#mail(call)
       }
 
-      this.#take(id)?.result.reject(new WaypostError('closed', problem))
+      this.#endCall(id)?.result.reject(new WaypostError('closed', problem))
     }
   }
 
   // ---- addressing -------------------------------------------------------------------------------
 
-  async #open(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
+  /** Finds the recipient, and registers the call with its timeout. */
+  async #createCall(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
     const { host, port } = this.#context
     const { channel, data, options } = routed
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
@@ -222,7 +231,7 @@ export class Calls {
     const { id: peer, userId } = addressOf(routed.to)
     const recipient =
       peer === undefined
-        ? await this.#findUser(userId as string, signal, deadlineMs)
+        ? await findUser(this.#context, userId as string, signal, deadlineMs)
         : { to: peer, userId: undefined, formerIds: [] }
 
     if (recipient !== undefined) {
@@ -241,64 +250,12 @@ export class Calls {
       copyToSelf: options.copyToSelf === true,
     }
     const message = { ...address, id, channel, data, priority, ttlMs, keepForNextLogin }
-    const call = this.#add(message, options)
+    const call = this.#register(message, options)
 
     const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
     call.ended.signal.addEventListener('abort', alarm.cancel)
 
     return call
-  }
-
-  /** Resolves to undefined if the leader has to look the user up later. */
-  #findUser(
-    userId: string,
-    signal: AbortSignal | undefined,
-    deadlineMs: number,
-  ): Promise<Recipient | undefined> {
-    const { host, users } = this.#context
-    const waitMs = Math.min(LOOKUP_WAIT_MS, Math.max(1, Math.ceil(deadlineMs - nowMs())))
-
-    const lookUp = async () => {
-      try {
-        const user = await users.find(userId)
-        return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
-      } catch (error) {
-        const recipient = this.#findInRooms(userId)
-        if (isTemporary(error)) {
-          // The user's own devices would never see what we sent to a tab without their identity.
-          const isUnusable = recipient !== undefined && (await this.#isEphemeral(recipient.to))
-          return isUnusable ? undefined : recipient
-        }
-
-        if (recipient === undefined) {
-          throw error
-        }
-
-        return recipient
-      }
-    }
-
-    return within(`looking up the user '${userId}'`, { signal, closed: host.signal }, () =>
-      withDeadline(lookUp(), waitMs, () => undefined),
-    )
-  }
-
-  async #isEphemeral(peer: PeerId): Promise<boolean> {
-    const { port, links } = this.#context
-    await links.greet(peer)
-
-    const endpoint = port.endpointOf(peer)
-    return endpoint === undefined || links.isEphemeral(endpoint)
-  }
-
-  /** If the directory fails, a room may still know the user, under the key that we remember. */
-  #findInRooms(userId: string): Recipient | undefined {
-    const { port, users } = this.#context
-    const endpoint = port.endpointOf({ userId })
-    const pin = users.pins.table.get(userId)
-    const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
-
-    return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
   }
 
   /** A user's key is not enough to get that user's messages, because a removed device has it. */
@@ -309,11 +266,14 @@ export class Calls {
 
   // ---- sending ----------------------------------------------------------------------------------
 
+  /** Decides between the outbox and a direct link, and sends the message on its way. */
   async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
     const { port, links } = this.#context
     const { message } = call
     const tab = port.endpointOf(to)
     const isForTab = tab !== undefined && tab.connectionId === addressOf(to).connectionId
+
+    // Greeting the peer tells us whether it has a device, and so uses mail.
     if (!isForTab && message.to !== undefined) {
       await links.greet(message.to)
     }
@@ -330,8 +290,10 @@ export class Calls {
     const endpoint = isForTab ? tab : this.#findEndpoint(message)
     const fitsMailbox = message.data.length <= MAIL_MESSAGE_BYTES_MAX
     const canBeMailed = fitsMailbox && this.#storageFailure === undefined
+    const needsLink = isForTab || !canBeMailed
 
-    if (endpoint !== undefined && (isForTab || !canBeMailed || links.isEphemeral(endpoint))) {
+    // An ephemeral peer has no persistent identity, and so no mailbox.
+    if (endpoint !== undefined && (needsLink || links.isEphemeral(endpoint))) {
       this.#sendDirectly(call, endpoint)
     } else {
       this.#mail(call)
@@ -397,7 +359,7 @@ export class Calls {
     const message = createOwnCopy(host, original)
     this.#showInOtherTabs(message)
 
-    const copy = this.#add(message, options)
+    const copy = this.#register(message, options)
     copy.isAwaited = false
     copy.result.promise.catch((error: WaypostError) => {
       const hasOtherDevices = error.code !== 'peer-unreachable'
@@ -411,7 +373,7 @@ export class Calls {
 
   // ---- outcomes ---------------------------------------------------------------------------------
 
-  #add(message: Call['message'], options: Call['options']): Call {
+  #register(message: Call['message'], options: Call['options']): Call {
     const call: Call = {
       message,
       options,
@@ -458,7 +420,7 @@ export class Calls {
 
   #fail({ message }: Call, error: WaypostError): void {
     const { id, to, userId, channel } = message
-    const call = this.#take(id)
+    const call = this.#endCall(id)
     call?.result.reject(error)
 
     if (call?.isAwaited === false) {
@@ -466,7 +428,7 @@ export class Calls {
     }
   }
 
-  #take(id: string): Call | undefined {
+  #endCall(id: string): Call | undefined {
     const call = this.#calls.get(id)
     this.#calls.delete(id)
     call?.ended.abort('ended')

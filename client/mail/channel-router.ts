@@ -30,7 +30,9 @@ export function installRouter(host: FeatureHost, ready: () => Promise<void>): Ch
 }
 
 class ChannelRouter implements MessageRouter {
+  /** The router's access to the client's channels. The core sets it through `install`. */
   port!: RouterPort
+  /** Undefined until mail has loaded and opened. */
   mail: Mail | undefined
   /** Why the last attempt to open mail failed. */
   problem: unknown
@@ -86,6 +88,7 @@ class ChannelRouter implements MessageRouter {
       return this.mail.calls.send(routed, deadlineMs)
     }
 
+    // Mail could not be opened, but a peer in one of our rooms can still be reached over a link.
     if (this.port.endpointOf(to, 'send') !== undefined) {
       return this.port.sendByLink(to, data, options)
     }

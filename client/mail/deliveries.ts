@@ -2,6 +2,10 @@
 //
 // A copy for our own devices (`copyToSelf`) is mail to our own identity, with an id of its own. It
 // contains the recipient and the original message.
+//
+// The *leader* is the one tab of this device that stores mail. It keeps each message until a tab
+// reports its *fate*, which is `read` or `refused`. A message is *unheard* while its channel has no
+// listener.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -57,6 +61,7 @@ export class Deliveries {
   readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
   /** The stored messages that are waiting for a listener in this tab. */
   readonly #unheard = new Map<string, UnheardMessage>()
+  /** The receipts that are waiting for their turn in `#receipts`. */
   readonly #queuedReceipts = new Set<string>()
   readonly #receipts = new OrderedTasks()
   readonly #ownCopies = new SerialQueue()
@@ -103,17 +108,18 @@ export class Deliveries {
     }
   }
 
+  /** Refuses a message if it is still waiting for a listener. */
   withdraw(message: MessageName): void {
     this.#unheard.get(messageKey(message))?.withdraw()
   }
 
   /** Shares a message that is not mail with our other tabs, and returns how to handle it here. */
   async receiveDirect(message: LinkedMessage): Promise<Handling> {
-    const { from, endpoint, id: idBytes, data, via, handling } = message
+    const { from, endpoint, data, via, handling } = message
     const { tabs, users, links } = this.#context
     const peer = from.id as PeerId
-    const id = toBase64url(idBytes)
-    const flags = readFlags(idBytes)
+    const id = toBase64url(message.id)
+    const flags = readFlags(message.id)
 
     // The room has named the user, but only a lookup stores it, which lets us reply while offline.
     if (from.userId !== undefined) {
@@ -143,6 +149,7 @@ export class Deliveries {
     }
   }
 
+  /** Emits a receipt once. Without a listener, it stays with the leader until there is one. */
   report(receipt: ChannelReceipt): void {
     const { host, port, users } = this.#context
     const { id, to, state, channel } = receipt
@@ -150,7 +157,8 @@ export class Deliveries {
     const isListening = () =>
       !host.signal.aborted && port.channelsWithListener('receipt').includes(channel)
 
-    if (to === host.self.id || this.#recentReceipts.has(key)) {
+    const isForOwnCopy = to === host.self.id
+    if (isForOwnCopy || this.#recentReceipts.has(key)) {
       this.dismiss(receipt)
       return
     }
@@ -198,16 +206,18 @@ export class Deliveries {
     return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
   }
 
+  /** Passes a message to its channel, and resolves when the application has read or refused it. */
   async #emit(message: ReceivedMessage): Promise<Fate> {
-    const { from: id, userId, data, via, isStored } = message
+    const { userId, data, via, isStored } = message
     const { host, port, users } = this.#context
-    const from = { id, userId }
+    const from = { id: message.from, userId }
 
     const handled = Promise.withResolvers<Fate>()
     const baseHandling = isStored ? this.#storedHandling(message) : UNACKNOWLEDGED
     const handling = observe(baseHandling, handled.resolve)
 
-    if (id !== host.self.id) {
+    const isOwnCopy = from.id === host.self.id
+    if (!isOwnCopy) {
       port.deliver({ from }, data, via, handling)
       return handled.promise
     }
@@ -226,7 +236,10 @@ export class Deliveries {
   }
 }
 
-/** A message that is finished while it still waits for a listener does not count as read. */
+/**
+ * Wraps a message's callbacks, and reports its fate to `settled`. A message that is finished while
+ * it still waits for a listener does not count as read.
+ */
 function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
   let isWithListener = false
 

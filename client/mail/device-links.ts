@@ -1,4 +1,4 @@
-// The leader's view of the links of all tabs, by the device that each leads to.
+// The leading tab's view of the links (live connections) of all tabs, by the device at the far end.
 //
 // A link proves a peer's identity but not its device, and a removed device still has that
 // identity's key. Where users log in, we therefore ask the edge before we trust a link.
@@ -57,6 +57,7 @@ export class DeviceLinks {
       return false
     }
 
+    // The check starts at once, but the frames to one peer leave in the order of the calls.
     const checking = this.#isTrusted(link, { watchesRemovals: frames[0]?.kind === 'content' })
     return this.#sending.run(to, async () => {
       const isTrusted = await checking
@@ -79,10 +80,13 @@ export class DeviceLinks {
     const { directory, users } = this.#context
 
     const list = this.hasLogins ? await directory.recent(peer, options) : undefined
+
+    // If no device was ever removed, everyone with the identity's key is one of its devices.
     if (!list?.hasRemovals) {
       return true
     }
 
+    // Just after a removal we trust no link at all, and later only those of listed devices.
     if (list.isMailOnly || !list.devices.includes(device as PeerId)) {
       return false
     }

@@ -65,6 +65,7 @@ export class DeviceDirectory {
     return this.#lists.get(peer)
   }
 
+  /** Returns true if the last list showed that the peer has never had a device. */
   lacksMailbox(peer: PeerId): boolean {
     const list = this.#lists.get(peer)
     return list?.devices.length === 0 && !list.hasRemovals
@@ -72,12 +73,13 @@ export class DeviceDirectory {
 
   /** Asks each edge in turn, until one fails or knows a device of the peer. */
   async #request(peer: PeerId): Promise<DeviceList | undefined> {
-    const { apis, areAll } = this.#servers()
+    const { apis, areAllReachable } = this.#servers()
     let empty: DeviceList = { devices: [] }
 
     for (const api of apis) {
       const list = await api.getDevices(peer)
-      if (list?.devices.length !== 0) {
+      const hasFailed = list === undefined
+      if (hasFailed || list.devices.length > 0) {
         return list
       }
 
@@ -86,6 +88,7 @@ export class DeviceDirectory {
       }
     }
 
-    return areAll ? empty : undefined
+    // An edge that we cannot reach may know the peer, so we cannot say that it has no device.
+    return areAllReachable ? empty : undefined
   }
 }

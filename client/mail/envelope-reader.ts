@@ -1,13 +1,16 @@
 // Turns what arrives from the mailbox and from links into inputs for the machines. A session's new
 // state shares a commit with the messages that it has decrypted, and only then may the mailbox
 // delete their envelopes.
+//
+// Envelopes from the mailbox are decrypted here. Parts of messages from links (live connections)
+// arrive in plaintext, and only join the same batches.
 
 import { MIB } from '../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import { withProof } from '../../protocol/mail/crypto/session-record.ts'
 import { tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
-import type { Arrival } from '../../protocol/mail/inbox.ts'
+import type { Arrival } from '../../protocol/mail/inbox/types.ts'
 import { deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import type { Inbox } from './inbox.ts'
@@ -24,6 +27,12 @@ const LINKED_BYTES_MAX = 16 * MIB
 
 type Incoming = Omit<Arrival, 'isBlocked'>
 
+type OpenedEnvelope =
+  | { readonly kind: 'part'; readonly incoming: Incoming }
+  /** It had nothing for the inbox, as is the case for an acknowledgement. */
+  | { readonly kind: 'consumed' }
+  | { readonly kind: 'unreadable' }
+
 export interface ReaderPort {
   readonly inbox: Inbox
   readonly outbox: Outbox
@@ -38,7 +47,7 @@ export class EnvelopeReader {
   readonly #context: LeaderContext
   readonly #port: ReaderPort
   readonly #envelopes: ReceivedEnvelope[] = []
-  readonly #linked: Incoming[] = []
+  readonly #partsFromLinks: Incoming[] = []
   #isReading = false
   #isClosed = false
 
@@ -53,19 +62,19 @@ export class EnvelopeReader {
   }
 
   readFromLink(incoming: Incoming): void {
-    const bytes = this.#linked.reduce((sum, { part }) => sum + part.bytes.length, 0)
-    if (this.#linked.length >= LINKED_PARTS_MAX || bytes >= LINKED_BYTES_MAX) {
+    const bytes = this.#partsFromLinks.reduce((sum, { part }) => sum + part.bytes.length, 0)
+    if (this.#partsFromLinks.length >= LINKED_PARTS_MAX || bytes >= LINKED_BYTES_MAX) {
       this.#context.host.report.dropped('too-much-held')
       return
     }
 
-    this.#linked.push(incoming)
+    this.#partsFromLinks.push(incoming)
     this.resume()
   }
 
   /** While the inbox is full, nothing is read, and the mailbox stops after one more window. */
   resume(): void {
-    const hasWork = this.#envelopes.length + this.#linked.length > 0
+    const hasWork = this.#envelopes.length + this.#partsFromLinks.length > 0
     if (!hasWork || this.#isReading || this.#isClosed || !this.#port.inbox.machine.hasRoom) {
       return
     }
@@ -83,10 +92,11 @@ export class EnvelopeReader {
     this.#isClosed = true
   }
 
+  /** Decrypts a batch, commits it together with the sessions, and then releases its envelopes. */
   async #readBatch(): Promise<void> {
     const { state } = this.#context
     const changes: Changes = new Map()
-    const incoming = this.#linked.splice(0, BATCH_MAX)
+    const incoming = this.#partsFromLinks.splice(0, BATCH_MAX)
     for (const { from, device, accessKey } of incoming) {
       if (accessKey !== undefined) {
         state.saveAccessKey(deviceAddress(from, device), accessKey, changes)
@@ -98,14 +108,15 @@ export class EnvelopeReader {
 
     for (const envelope of envelopes) {
       const opened = await this.#open(envelope, changes)
-      if (opened === 'unreadable') {
+      if (opened.kind === 'unreadable') {
         unreadable.push(envelope.id.slice())
-      } else if (opened !== undefined) {
-        incoming.push(opened)
+      } else if (opened.kind === 'part') {
+        incoming.push(opened.incoming)
       }
     }
 
-    // Our keys may be stale because another tab has become the leader, in which case this fails.
+    // Before we call an envelope unreadable, an empty commit checks that this tab still leads. If
+    // another one has taken over, our keys may just be stale, and the commit fails.
     if (unreadable.length > 0) {
       await state.storage.commit(new Map())
     }
@@ -134,18 +145,15 @@ export class EnvelopeReader {
     return incoming.map((arrival) => ({ ...arrival, isBlocked: blocked.has(arrival.from) }))
   }
 
-  /** Resolves to undefined if the envelope has nothing for the inbox. */
-  async #open(
-    received: ReceivedEnvelope,
-    changes: Changes,
-  ): Promise<Incoming | 'unreadable' | undefined> {
+  /** Decrypts one envelope, and adds the changes of its session to `changes`. */
+  async #open(received: ReceivedEnvelope, changes: Changes): Promise<OpenedEnvelope> {
     const { host, state } = this.#context
     const envelope = received.envelope.slice()
 
     // Acknowledgements look like any other envelope, but they always have low priority.
     const mayBeAcknowledgement = received.priority === 'low'
     if (mayBeAcknowledgement && (await this.#port.outbox.readAcknowledgement(envelope))) {
-      return undefined
+      return { kind: 'consumed' }
     }
 
     // An envelope that matches no session or prekey may have waited for this user's next login.
@@ -160,7 +168,7 @@ export class EnvelopeReader {
         host.report.dropped(opened.reason)
       }
 
-      return 'unreadable'
+      return { kind: 'unreadable' }
     }
 
     const from = peerIdText(opened.from)
@@ -173,7 +181,7 @@ export class EnvelopeReader {
 
     if (!state.has(address) && !this.#admitDevice(from, device, changes)) {
       host.report.dropped('too-much-held')
-      return undefined
+      return { kind: 'consumed' }
     }
 
     // Our former devices have the sealing key too, so an envelope for that key must not affect
@@ -192,10 +200,10 @@ export class EnvelopeReader {
     const { storedAtMs } = received
     const part = content?.part
     if (part === undefined) {
-      return undefined
+      return { kind: 'consumed' }
     }
 
-    return { from, device, accessKey, via: 'mailbox', storedAtMs, part }
+    return { kind: 'part', incoming: { from, device, accessKey, via: 'mailbox', storedAtMs, part } }
   }
 
   /** A peer's new device may need our unconfirmed mail, and may have replaced another. */

@@ -1,5 +1,7 @@
 // Encrypts messages and acknowledgements, and puts them into a device's mailbox. Each call makes
 // one attempt, and leaves it to the machines whether and when to try again.
+//
+// A message consists of one or more *parts*, and each part becomes one envelope.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -18,19 +20,19 @@ import {
   seal,
 } from '../../protocol/mail/crypto/session-record.ts'
 import { ackKeyCodec, encodeContent, type Part } from '../../protocol/mail/envelope-content.ts'
-import type { InboxStream } from '../../protocol/mail/inbox.ts'
+import type { InboxStream } from '../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { noMailbox } from '../../protocol/mail/outbox/stream.ts'
-import type { Batch, PutOutcome } from '../../protocol/mail/outbox/types.ts'
+import { noMailbox } from '../../protocol/mail/outbox/failures.ts'
+import { type Batch, NO_LIST_VERSION, type PutOutcome } from '../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
+import type { BundleResult, MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
 import type { PutRefusal } from './mailbox-api.ts'
 import { sealingBundle } from './next-login.ts'
 import type { MailState } from './state.ts'
 
 /** How many envelopes are kept for their next attempt. Others are encrypted again. */
-const UNSTORED_MAX = 256
+const RETRY_ENVELOPES_MAX = 256
 /** After these refusals there is no point in repeating an acknowledgement. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'blocked', 'malformed']
 
@@ -41,7 +43,7 @@ export class EnvelopeWriter {
   readonly #state: MailState
   readonly #access: MailboxAccess
   /** A retry sends the same envelope, so that a mailbox which has it stores no second one. */
-  readonly #unstored = new BoundedMap<string, SealedEnvelope>(UNSTORED_MAX)
+  readonly #envelopesForRetry = new BoundedMap<string, SealedEnvelope>(RETRY_ENVELOPES_MAX)
 
   constructor(host: FeatureHost, state: MailState, access: MailboxAccess) {
     this.#host = host
@@ -51,9 +53,9 @@ export class EnvelopeWriter {
 
   /** Call this when the sessions with a peer have changed. */
   discardEnvelopes(peer: PeerId): void {
-    for (const key of this.#unstored.keys()) {
+    for (const key of this.#envelopesForRetry.keys()) {
       if (key.startsWith(peer)) {
-        this.#unstored.delete(key)
+        this.#envelopesForRetry.delete(key)
       }
     }
   }
@@ -61,25 +63,22 @@ export class EnvelopeWriter {
   /** Stores the parts of at least one message, and of as many more as fit into the same request. */
   async putMessages({ to, device, listVersion }: Batch, all: readonly Part[]): Promise<PutOutcome> {
     const address = deviceAddress(to, device)
-    const bundle =
-      device === to ? await this.#longTermBundle(to) : await this.#access.fetchBundle(address)
-    if (bundle instanceof WaypostError) {
-      const { code, message, hint } = bundle
-      return { kind: 'refused', failure: { code, message, hint } }
-    }
 
-    if (bundle === 'no-mailbox') {
-      return { kind: 'refused', failure: noMailbox(to) }
-    }
-
-    if (typeof bundle === 'string') {
-      return TRY_LATER
+    // The recipient's own id stands for the device on which a signed-out user logs in next.
+    const isForNextLogin = device === to
+    const prekeys = isForNextLogin
+      ? await this.#longTermBundle(to)
+      : await this.#access.fetchBundle(address)
+    if (prekeys.kind !== 'ready') {
+      return explainMissingPrekeys(prekeys, to)
     }
 
     // Without an access key, each envelope needs its own request and proof of work.
     const { accessKey } = this.#state.peer(address)
     const parts = accessKey === undefined ? all.slice(0, all[0]?.count) : all
-    const envelopes = await this.#seal(address, parts, bundle, { keepsSession: device !== to })
+    const envelopes = await this.#seal(address, parts, prekeys.bundle, {
+      keepsSession: !isForNextLogin,
+    })
 
     let stored = 0
     let repeatAtMs: number | undefined
@@ -89,14 +88,16 @@ export class EnvelopeWriter {
       const answer = await this.#access.put(address, envelopes.slice(stored), {
         accessKey,
         listVersion,
-        mayWork: true,
+        allowsProofOfWork: true,
       })
 
       if (answer.kind === 'refused') {
         return explainRefusal(answer, to)
       }
 
-      // A stranger's envelopes are stored one at a time, and large ones only for a week.
+      // A mailbox keeps a stranger's large envelope for only a week. If that is less than we asked
+      // for, the outbox must put the message again. A stranger's envelopes are stored one at a
+      // time, so checking the first is enough.
       const { expiresAtMs } = envelopes[stored] as SealedEnvelope
       if (answer.firstExpiresAtMs < expiresAtMs - HOUR_MS) {
         repeatAtMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
@@ -105,9 +106,10 @@ export class EnvelopeWriter {
       stored += answer.count
 
       const last = parts[stored - 1] as Part
-      if (last.index + 1 === last.count) {
+      const endsMessage = last.index + 1 === last.count
+      if (endsMessage) {
         for (const part of parts.slice(0, stored)) {
-          this.#unstored.delete(envelopeKey(address, part))
+          this.#envelopesForRetry.delete(envelopeKey(address, part))
         }
 
         return { kind: 'stored', through: last.heading.number, repeatAtMs }
@@ -129,14 +131,14 @@ export class EnvelopeWriter {
     const content = t.encode(ACKNOWLEDGEMENT, acknowledgement)
     const sealed = await sealAcknowledgement(this.#state.suite, key, content)
 
-    const ackEnvelope = await this.#describe(sealed)
+    const ackEnvelope = await this.#withMetadata(sealed)
     const ratchetEnvelopes = await this.#turnRatchet(address)
     const envelopes = [ackEnvelope, ...ratchetEnvelopes]
 
     const answer = await this.#access.put(address, envelopes, {
       accessKey,
-      listVersion: '',
-      mayWork: false,
+      listVersion: NO_LIST_VERSION,
+      allowsProofOfWork: false,
     })
 
     return answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
@@ -149,12 +151,19 @@ export class EnvelopeWriter {
     }
 
     // Without prekeys the answer has to wait for the next acknowledgement.
-    const bundle = await this.#access.fetchBundle(address)
-    const isUnavailable = typeof bundle === 'string' || bundle instanceof WaypostError
-    return isUnavailable ? [] : this.#seal(address, [undefined], bundle, { keepsSession: true })
+    const prekeys = await this.#access.fetchBundle(address)
+    if (prekeys.kind !== 'ready') {
+      return []
+    }
+
+    return this.#seal(address, [undefined], prekeys.bundle, { keepsSession: true })
   }
 
-  /** Resolves once the advanced session is on disk, so that no message key is used twice. */
+  /**
+   * Encrypts each part into an envelope, and an undefined part into an empty one. Resolves once the
+   * advanced session is on disk, so that no message key is used twice. Without `keepsSession`, it
+   * uses a new session and discards it.
+   */
   #seal(
     address: DeviceAddress,
     parts: readonly (Part | undefined)[],
@@ -178,21 +187,22 @@ export class EnvelopeWriter {
 
       const envelopes: SealedEnvelope[] = []
       for (const part of parts) {
-        let envelope = part && this.#unstored.get(envelopeKey(address, part))
+        let envelope = part && this.#envelopesForRetry.get(envelopeKey(address, part))
         if (envelope === undefined) {
           const content = encodeContent({ accessKey, proof, part })
           const sealed = await seal(state.suite, me, sessionRecord, content, { nowMs, bundle })
           sessionRecord = sealed.sessionRecord
-          envelope = await this.#describe(sealed.envelope, part)
+          envelope = await this.#withMetadata(sealed.envelope, part)
         }
 
         if (part !== undefined) {
-          this.#unstored.set(envelopeKey(address, part), envelope)
+          this.#envelopesForRetry.set(envelopeKey(address, part), envelope)
         }
 
         envelopes.push(envelope)
       }
 
+      // We remember the ids, because the device reports those of envelopes that it cannot decrypt.
       if (keepsSession && sessionRecord !== peer.sessionRecord) {
         const added = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
         const allIds = [...new Set([...peer.envelopeIds, ...added])]
@@ -205,7 +215,7 @@ export class EnvelopeWriter {
   }
 
   /** An envelope without a message has low priority, so that it causes no push notification. */
-  async #describe(envelope: Uint8Array, part?: Part): Promise<SealedEnvelope> {
+  async #withMetadata(envelope: Uint8Array, part?: Part): Promise<SealedEnvelope> {
     return {
       envelope,
       digest: await envelopeHash(this.#state.suite.hash, envelope),
@@ -214,17 +224,18 @@ export class EnvelopeWriter {
     }
   }
 
-  async #longTermBundle(to: PeerId): Promise<Bundle | WaypostError | 'no-mailbox'> {
+  /** Returns a bundle with the user's long-term key, for mail that waits for the next login. */
+  async #longTermBundle(to: PeerId): Promise<BundleResult> {
     try {
-      return await sealingBundle(this.#host, to)
+      return { kind: 'ready', bundle: await sealingBundle(this.#host, to) }
     } catch (error) {
       if (error instanceof WaypostError && error.reason === 'user-unknown') {
-        return 'no-mailbox'
+        return { kind: 'no-mailbox' }
       }
 
       const finalCodes = ['unverified', 'not-allowed', 'quota']
       if (error instanceof WaypostError && finalCodes.includes(error.code)) {
-        return error
+        return { kind: 'failed', error }
       }
 
       throw error
@@ -236,6 +247,22 @@ export class EnvelopeWriter {
 function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
   const predecessors = heading.after.map(({ number }) => number)
   return [address, heading.id, index, heading.ackKey, ...predecessors].join(' ')
+}
+
+function explainMissingPrekeys(
+  result: Exclude<BundleResult, { kind: 'ready' }>,
+  to: PeerId,
+): PutOutcome {
+  switch (result.kind) {
+    case 'unavailable':
+      return TRY_LATER
+    case 'no-mailbox':
+      return { kind: 'refused', failure: noMailbox(to) }
+    case 'failed': {
+      const { code, message, hint } = result.error
+      return { kind: 'refused', failure: { code, message, hint } }
+    }
+  }
 }
 
 function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId): PutOutcome {

@@ -1,13 +1,14 @@
-// The host of the inbox machine (protocol/mail/inbox.ts). A message reaches the application, and an
-// acknowledgement its sender, only once the machine's changes are on disk.
+// The host of the inbox machine (protocol/mail/inbox/). It runs in the leading tab, and offers each
+// message to all tabs. A message reaches the application, and an acknowledgement its sender, only
+// once the machine's changes are on disk.
 
-import {
-  type InboxEffect,
-  type InboxInput,
-  InboxMachine,
-  type InboxMessage,
-  type StoredInbox,
-} from '../../protocol/mail/inbox.ts'
+import { InboxMachine } from '../../protocol/mail/inbox/machine.ts'
+import type {
+  InboxEffect,
+  InboxInput,
+  InboxMessage,
+  StoredInbox,
+} from '../../protocol/mail/inbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { SenderCheck } from './sender-check.ts'
@@ -57,6 +58,7 @@ export class Inbox {
     this.#runner.dispatch(input)
   }
 
+  /** The first tab that reads or refuses a message decides its outcome. */
   handled({ from, id, fate }: Extract<ToLeader, { kind: 'handled' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
@@ -66,12 +68,13 @@ export class Inbox {
         this.#undeleted += 1
         this.#context.state.journal.afterCommit(() => {
           this.#undeleted -= 1
-          this.#releaseOlderThan({ from, id })
+          this.#rememberHandled({ from, id })
         })
       }
     }
   }
 
+  /** A tab has no listener for this message's channel, so other mail may pass the message. */
   unheard({ from, id }: Extract<ToLeader, { kind: 'unheard' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
@@ -127,8 +130,11 @@ export class Inbox {
     }
   }
 
-  /** A tab that never gets a listener would otherwise keep all mail that the others handle. */
-  #releaseOlderThan(handled: Pick<InboxMessage, 'from' | 'id'>): void {
+  /**
+   * Tells the tabs to drop the oldest handled messages. A tab that never gets a listener would
+   * otherwise keep all mail that the others handle.
+   */
+  #rememberHandled(handled: Pick<InboxMessage, 'from' | 'id'>): void {
     this.#lastHandled.push(handled)
 
     const excess = this.#lastHandled.length - RECENTLY_HANDLED_MAX

@@ -16,6 +16,7 @@ export class Journal {
   readonly #closing = new AbortController()
   readonly #commitSoon = oncePerMicrotask(() => this.#commits.run(() => this.#commit()))
   #changes: Changes = new Map()
+  /** What to run once the pending changes are on disk. */
   #actions: (() => void)[] = []
 
   constructor(storage: Storage) {
@@ -62,6 +63,7 @@ export class Journal {
         await this.#storage.commit(changes)
       }
     } catch (problem) {
+      // Put everything back for the next attempt. Newer changes of the same key win.
       this.#changes = new Map([...changes, ...this.#changes])
       this.#actions = [...actions, ...this.#actions]
 

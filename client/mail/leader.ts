@@ -68,6 +68,7 @@ export class Leader {
   readonly #access: MailboxAccess
   readonly #reader: EnvelopeReader
   readonly #receipts: Receipts
+  /** The requests in flight, for which `flush` waits. */
   readonly #work = new Set<Promise<unknown>>()
 
   static async open(options: LeaderOptions): Promise<Leader> {
@@ -129,6 +130,7 @@ export class Leader {
     this.retryNow()
   }
 
+  /** Ends all backoffs, because the network or the edge may be back. */
   retryNow(): void {
     this.unaddressed.retry()
     this.outbox.dispatch({ kind: 'networkChanged' })
@@ -229,6 +231,7 @@ export class Leader {
 
   // ---- links ------------------------------------------------------------------------------------
 
+  /** Asks the tabs to greet a peer that has appeared, if a link to it could carry something. */
   #peerConnected(peer: PeerId): void {
     const needsLink = this.outbox.machine.hasMailFor(peer) || this.inbox.machine.owesAckTo(peer)
     if (needsLink) {
@@ -240,6 +243,7 @@ export class Leader {
     const { links, users, announce } = this.#context
     const { peer, device } = link
 
+    // The peer claims to have no persistent identity. If that holds, its messages bypass mail.
     if (device === undefined) {
       const checking = links.isEphemeral(link).then((isConfirmed) => {
         if (isConfirmed) {
@@ -275,17 +279,19 @@ export class Leader {
 
   #linkReceived({ link, via, frame }: Extract<ToLeader, { kind: 'linkReceived' }>): void {
     const { state, announce } = this.#context
-    const { peer: from, device } = link
+    const { peer, device } = link
 
     if (frame.kind === 'content' && frame.part !== undefined && device !== undefined) {
       const accessKey = frame.accessKey?.slice()
-      this.#reader.readFromLink({ from, device, via, accessKey, part: frame.part })
+      this.#reader.readFromLink({ from: peer, device, via, accessKey, part: frame.part })
     } else if (frame.kind === 'settled') {
-      this.inbox.dispatch({ ...frame, kind: 'ackSettled', from })
+      this.inbox.dispatch({ ...frame, kind: 'ackSettled', from: peer })
     } else if (frame.kind === 'acknowledgement') {
       const { ackKey, acknowledgement } = frame
       const { stream, revision } = acknowledgement
       this.outbox.dispatch({ kind: 'acknowledged', ...acknowledgement, ackKey, via })
+
+      // Once the acknowledgement is on disk, the peer no longer has to mail it.
       state.journal.afterCommit(() =>
         announce({ kind: 'linkSend', link, frames: [{ kind: 'settled', stream, revision }] }),
       )

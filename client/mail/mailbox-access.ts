@@ -1,5 +1,7 @@
 // Writes to a peer's mailbox, at whichever edge has it. That takes prekeys for a new session, and a
 // proof for each envelope.
+//
+// The proof is a MAC if the peer has given us its access key, and otherwise a proof of work.
 
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -26,6 +28,7 @@ import {
   MAIL_PEERS_MAX,
 } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
 import { nowMs } from '../core/index.ts'
 import { solveChallenge } from '../core/internals.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
@@ -41,10 +44,25 @@ export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 
 
 interface PutOptions {
   readonly accessKey: Uint8Array | undefined
-  /** Unless this is empty, the edge refuses the put if the device list has another version. */
+  /** The edge refuses the put if its list of devices differs. `NO_LIST_VERSION` skips the check. */
   readonly listVersion: string
   /** Whether to do a proof of work if the mailbox refuses the access key. */
-  readonly mayWork: boolean
+  readonly allowsProofOfWork: boolean
+}
+
+export type BundleResult =
+  /** We can encrypt to the device. There is no bundle if an existing session makes it needless. */
+  | { readonly kind: 'ready'; readonly bundle: Bundle | undefined }
+  /** No edge has a mailbox for the device. */
+  | { readonly kind: 'no-mailbox' }
+  /** An edge is unreachable, or the device has not published prekeys yet. Try again later. */
+  | { readonly kind: 'unavailable' }
+  /** The prekeys cannot be used, and the error tells the application why. */
+  | { readonly kind: 'failed'; readonly error: WaypostError }
+
+interface ProvedPuts {
+  readonly kind: 'proved'
+  readonly puts: readonly HashedPut[]
 }
 
 interface KnownChallenge {
@@ -85,20 +103,25 @@ export class MailboxAccess {
     envelopes: readonly SealedEnvelope[],
     options: PutOptions,
   ): Promise<PutAnswer> {
-    const { apis, areAll } = this.#servers()
+    const { apis, areAllReachable } = this.#servers()
 
     for (const api of apis) {
       // Each edge has its own list, and ours comes from the first one that has the mailbox.
-      const listVersion = api === apis[0] ? options.listVersion : ''
+      const listVersion = api === apis[0] ? options.listVersion : NO_LIST_VERSION
       const answer = await this.#putAt(api, mailbox, envelopes, { ...options, listVersion })
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
         return answer
       }
     }
 
-    return { kind: 'refused', reason: areAll ? 'no-such-mailbox' : 'unreachable', retryAfterMs: 0 }
+    return {
+      kind: 'refused',
+      reason: areAllReachable ? 'no-such-mailbox' : 'unreachable',
+      retryAfterMs: 0,
+    }
   }
 
+  /** Puts the envelopes at one edge, and tries again with a new proof if the proof was refused. */
   async #putAt(
     api: MailboxApi,
     mailbox: DeviceAddress,
@@ -108,9 +131,16 @@ export class MailboxAccess {
     let { accessKey } = options
 
     for (let attempt = 1; ; attempt++) {
-      const puts = await this.#proveAll(api, mailbox, envelopes, accessKey)
-      const answer = Array.isArray(puts) ? await api.put(mailbox, puts, options.listVersion) : puts
-      if (answer.kind === 'stored' || !options.mayWork || attempt === PROOF_ATTEMPTS_MAX) {
+      const proved = await this.#proveAll(api, mailbox, envelopes, accessKey)
+      const answer =
+        proved.kind === 'refused'
+          ? proved
+          : await api.put(mailbox, proved.puts, options.listVersion)
+      if (
+        answer.kind === 'stored' ||
+        !options.allowsProofOfWork ||
+        attempt === PROOF_ATTEMPTS_MAX
+      ) {
         return answer
       }
 
@@ -126,12 +156,13 @@ export class MailboxAccess {
     }
   }
 
+  /** Adds a proof to as many envelopes as fit into one request. A proof of work covers only one. */
   async #proveAll(
     api: MailboxApi,
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
     accessKey: Uint8Array | undefined,
-  ): Promise<HashedPut[] | PutAnswer> {
+  ): Promise<ProvedPuts | PutRefusal> {
     const countMax = accessKey === undefined ? 1 : MAIL_BATCH_ENVELOPES_MAX
     const puts: HashedPut[] = []
     let bytes = 0
@@ -152,38 +183,35 @@ export class MailboxAccess {
       puts.push({ ...sealed, ttlS, proof })
     }
 
-    return puts
+    return { kind: 'proved', puts }
   }
 
-  /**
-   * Fetches and verifies a device's prekeys. Returns undefined if an existing session makes them
-   * unnecessary.
-   */
-  async fetchBundle(
-    to: DeviceAddress,
-  ): Promise<Bundle | undefined | 'no-mailbox' | 'later' | 'unreachable' | WaypostError> {
+  /** Fetches and verifies a device's prekeys, if a new session needs them. */
+  async fetchBundle(to: DeviceAddress): Promise<BundleResult> {
     const { sessionRecord } = this.#state.peer(to)
     if (!needsBundle(sessionRecord, this.#state.dateMs())) {
-      return undefined
+      return { kind: 'ready', bundle: undefined }
     }
 
-    const { apis, areAll } = this.#servers()
+    const { apis, areAllReachable } = this.#servers()
     for (const api of apis) {
-      const answer = await this.#draw(api, to)
+      const answer = await this.#requestPrekeys(api, to)
       if (answer.kind === 'refused' && answer.reason === 'no-such-mailbox') {
         continue
       }
 
       if (answer.kind === 'refused') {
         const problem = 'the edge cannot hand out prekeys, because a quota is used up'
-        return answer.reason === 'quota' ? new WaypostError('quota', problem) : 'unreachable'
+        return answer.reason === 'quota'
+          ? { kind: 'failed', error: new WaypostError('quota', problem) }
+          : { kind: 'unavailable' }
       }
 
       this.#rememberChallenge(api, to, answer.challenge)
 
       if (answer.bundle === undefined) {
         // The mailbox is new, and its owner has not published prekeys yet.
-        return 'later'
+        return { kind: 'unavailable' }
       }
 
       const bundle = await readBundle(
@@ -193,16 +221,20 @@ export class MailboxAccess {
         this.#state.dateMs(),
       )
 
-      return bundle.kind === 'bundle'
-        ? bundle
-        : invalidPrekeys(splitAddress(to).peer, bundle.reason, this.#state.dateMs())
+      if (bundle.kind === 'bundle') {
+        return { kind: 'ready', bundle }
+      }
+
+      const error = invalidPrekeys(splitAddress(to).peer, bundle.reason, this.#state.dateMs())
+      return { kind: 'failed', error }
     }
 
-    return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
+    // The mailbox may be at an edge that we cannot reach.
+    return { kind: areAllReachable ? 'no-mailbox' : 'unavailable' }
   }
 
   /** Requests a bundle, and repeats the request with a proof of work if the mailbox wants one. */
-  async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
+  async #requestPrekeys(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) {
       return answer
@@ -212,7 +244,7 @@ export class MailboxAccess {
 
     // Computing the proof of work fails if the client closes or the difficulty is too high. The
     // outbox then retries later.
-    const solving = this.#proofOfWork(api, to, answer.challenge, digest)
+    const solving = this.#solveChallenge(api, to, answer.challenge, digest)
     const proofOfWork = await solving.catch(() => undefined)
     if (proofOfWork === undefined) {
       return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
@@ -222,7 +254,7 @@ export class MailboxAccess {
     return api.getPrekeys(to, 'bundle', solution)
   }
 
-  async #proofOfWork(
+  async #solveChallenge(
     api: MailboxApi,
     mailbox: DeviceAddress,
     challenge: Challenge,
@@ -258,7 +290,7 @@ export class MailboxAccess {
     }
 
     const { challenge } = answer
-    const proofOfWork = await this.#proofOfWork(api, mailbox, challenge, digest)
+    const proofOfWork = await this.#solveChallenge(api, mailbox, challenge, digest)
     return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
   }
 

@@ -29,6 +29,7 @@ import {
   type DeviceList,
   splitAddress,
 } from '../../protocol/mail/mailbox/devices.ts'
+import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
 import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
 import { edgeErrorOf } from '../core/internals.ts'
 
@@ -86,6 +87,7 @@ export class MailboxApi {
   readonly #closing = new AbortController()
   /** Each peer's first device. Requests for it omit its id, which saves the edge a lookup. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
+  /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
   #requests = new AbortController()
 
   /**
@@ -125,10 +127,11 @@ export class MailboxApi {
   async put(
     mailbox: DeviceAddress,
     puts: readonly HashedPut[],
-    listVersion = '',
+    listVersion = NO_LIST_VERSION,
   ): Promise<PutAnswer> {
     const body = encodePutBatch(puts)
-    const path = listVersion === '' ? 'messages' : `messages?listVersion=${listVersion}`
+    const path =
+      listVersion === NO_LIST_VERSION ? 'messages' : `messages?listVersion=${listVersion}`
     const answer = await this.#request(mailbox, path, {
       method: 'POST',
       body,
@@ -136,21 +139,22 @@ export class MailboxApi {
     })
 
     // The edge lists the envelopes that it has stored, from the start of the batch.
-    const isDone = answer !== undefined && answer.status < 300
-    const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
+    const isSuccess = answer !== undefined && answer.status < 300
+    const stored = isSuccess && Array.isArray(answer.body.stored) ? answer.body.stored : []
     const firstMissing = puts.findIndex(
       ({ digest }, index) => stored[index]?.id !== toBase64url(toEnvelopeId(digest)),
     )
 
-    if (firstMissing !== 0) {
-      const count = firstMissing < 0 ? puts.length : firstMissing
+    const count = firstMissing < 0 ? puts.length : firstMissing
+    if (count > 0) {
       const { expiresAt } = stored[0]
       const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
 
       return { kind: 'stored', count, firstExpiresAtMs }
     }
 
-    const reason = isDone ? 'unreachable' : readRefusalReason(answer)
+    // A success that echoes no id cannot have come from the mailbox.
+    const reason = isSuccess ? 'unreachable' : readRefusalReason(answer)
     if (reason === 'bad-access') {
       // The first mailbox may have passed to another device, so the next attempt names its own.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
@@ -172,13 +176,12 @@ export class MailboxApi {
     const query = proofOfWork === undefined ? '' : `?proofOfWork=${proofOfWork}`
     const answer = await this.#request(mailbox, path + query)
 
-    const { bundle, challenge: text } = answer?.body ?? {}
-    const bytes = typeof text === 'string' ? fromBase64url(text) : undefined
-    const challenge = bytes && readChallenge(bytes)
+    const challengeBytes = readBase64url(answer?.body.challenge)
+    const challenge = challengeBytes && readChallenge(challengeBytes)
     if (answer !== undefined && answer.status < 300 && challenge !== undefined) {
       return {
         kind: 'prekeys',
-        bundle: typeof bundle === 'string' ? fromBase64url(bundle) : undefined,
+        bundle: readBase64url(answer.body.bundle),
         challenge,
         proofOfWorkNeeded: answer.body.proofOfWorkNeeded === true,
       }
@@ -228,6 +231,7 @@ export class MailboxApi {
       const answer = await this.#request(owner, path, { isOwn: true, bytesMax: PAGE_BYTES_MAX })
       const { messages, cursor, more } = answer?.body ?? {}
       if (!Array.isArray(messages)) {
+        // A mailbox that does not exist has nothing that we could have missed.
         return edgeErrorOf(answer?.body).code === 'no-such-mailbox'
       }
 
@@ -336,6 +340,10 @@ export class MailboxApi {
     const separator = path.includes('?') ? '&' : '?'
     return `${url}${separator}device=${own?.id ?? device}`
   }
+}
+
+function readBase64url(value: unknown): Uint8Array | undefined {
+  return typeof value === 'string' ? fromBase64url(value) : undefined
 }
 
 /** Returns a short opaque value from a response, or '' if it is not safe to store and send back. */

@@ -73,15 +73,15 @@ export interface MailServers {
   /** In order of preference. */
   readonly apis: readonly MailboxApi[]
   /** False if some edge is unreachable, so a peer's mailbox may be at one that is not listed. */
-  readonly areAll: boolean
+  readonly areAllReachable: boolean
 }
 
 export function listServers(
   { working, configured }: EdgeDirectory,
   getApi: (edge: EdgeAccess) => MailboxApi,
 ): MailServers {
-  const areAll = configured.every((edge) => working.includes(edge))
-  return { apis: working.map(getApi), areAll }
+  const areAllReachable = configured.every((edge) => working.includes(edge))
+  return { apis: working.map(getApi), areAllReachable }
 }
 
 interface Mailbox {
@@ -105,6 +105,7 @@ export class Mailboxes {
   readonly #mailState: MailState
   readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
+  /** The machine that paces new attempts after a refusal, and the runner that drives it. */
   readonly #refusals = new ReopeningMachine<Mailbox>()
   readonly #reopening = new MachineRunner<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>(
     this.#refusals,
@@ -145,7 +146,7 @@ export class Mailboxes {
   }
 
   start(): void {
-    this.#addMissing()
+    this.#openMissing()
     this.#isStarted = true
     this.#refresh()
 
@@ -185,7 +186,7 @@ export class Mailboxes {
       }
     }
 
-    this.#addMissing()
+    this.#openMissing()
 
     for (const { connection } of this.#mailboxes.values()) {
       connection?.socket.networkChanged()
@@ -252,7 +253,7 @@ export class Mailboxes {
    * Opens a mailbox at every edge that is configured or in use. A mailbox at a discovered edge
    * stays open after the client has left that edge.
    */
-  #addMissing(): void {
+  #openMissing(): void {
     const { working, configured } = getEdges(this.#host)
     for (const edge of [...configured, ...working]) {
       this.#findOrOpen(edge)
@@ -299,6 +300,7 @@ export class Mailboxes {
     return mailbox
   }
 
+  /** Opens a new socket to the mailbox, and publishes prekeys each time that it connects. */
   #connect(mailbox: Mailbox): void {
     const socket: FeatureSocket = mailbox.edge.createSocket({
       path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
@@ -363,6 +365,10 @@ export class Mailboxes {
     }
   }
 
+  /**
+   * Tells the application about a replaced device. The edge repeats this on every connection, so we
+   * store the time of the last one. Only the edges that the application configured are believed.
+   */
   async #announceOnce(edge: EdgeAccess, { atMs, device, by }: DeviceReplacedFrame): Promise<void> {
     const { storage } = this.#mailState
     const key = ANNOUNCED + toBase64url(utf8(edge.url.href))

@@ -10,13 +10,15 @@ import { openAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
 import { ackKeyCodec, type Heading, type Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
-import type {
-  Batch,
-  Failure,
-  Listing,
-  OutboxEffect,
-  OutboxInput,
-  PutOutcome,
+import {
+  type Batch,
+  type Failure,
+  hasPlaintext,
+  type Listing,
+  NO_LIST_VERSION,
+  type OutboxEffect,
+  type OutboxInput,
+  type PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
 import { TRY_LATER } from './envelope-writer.ts'
@@ -69,7 +71,10 @@ export class Outbox {
     this.#runner.dispatch(input)
   }
 
-  /** A message that was stored before is kept even if the next commit has to be repeated. */
+  /**
+   * Stores a message and queues it. If that commit fails, the message is rejected, unless
+   * `wasStored` says that it is already on disk as a message to a user.
+   */
   add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage, { wasStored = false } = {}): void {
     const { host, state, announce } = this.#context
     const { id, to, userId } = fields
@@ -146,10 +151,12 @@ export class Outbox {
       }
     })
 
+    // Mail to our own identity goes only to our other devices. No device may have the identity's
+    // own id, which the machine uses for a user's next login.
     const ownDevice = peerIdText(state.device)
     return {
       devices: list.devices.filter((id) => id !== ownDevice && id !== to) as PeerId[],
-      version: list.version ?? '',
+      version: list.version ?? NO_LIST_VERSION,
       hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
     }
   }
@@ -234,7 +241,10 @@ export class Outbox {
     }
   }
 
-  /** Stops at a message that has left the outbox, because the next one would wait for it. */
+  /**
+   * Loads the plaintexts of a batch, and splits them into parts. It stops at a message that has
+   * left the outbox, because the receiver would make the next one wait for it.
+   */
   async #readParts({ headings }: Batch): Promise<Part[]> {
     const { storage } = this.#context.state
     const plaintexts = await Promise.all(headings.map(({ id }) => storage.get(PLAINTEXT + id)))
@@ -243,7 +253,7 @@ export class Outbox {
     for (const [position, heading] of headings.entries()) {
       const data = plaintexts[position]
       const message = this.machine.find(heading.id)
-      if (!message?.bytes) {
+      if (message === undefined || !hasPlaintext(message)) {
         break
       }
 
@@ -278,6 +288,7 @@ export class Outbox {
     }
   }
 
+  /** Fails the messages whose first commit has failed, since a reload would lose them. */
   #rejectUnsaved(problem: unknown): void {
     const message = `the message could not be stored on this device (${String(problem)})`
 

@@ -68,6 +68,7 @@ export class PrekeyPublisher {
   #nextAttempt: Promise<void> | undefined
   /** A publication that has been generated but not yet accepted by the edge. */
   #pending: Publication | undefined
+  /** When this publisher last generated prekeys. */
   #madeAtMs = Number.NEGATIVE_INFINITY
   /** Keeps the retries of a refused publication from reporting the same empty mailbox again. */
   #isEmptyReported = false
@@ -92,6 +93,8 @@ export class PrekeyPublisher {
     const { address, accessKey } = this.#state
 
     const isOutdated = !(await this.#isNewest(stock.signedPrekey))
+
+    // A mailbox with other prekeys may have lost our access key and our settings as well.
     if (isOutdated || this.isAccessKeyDue) {
       await this.#api.setAccessKey(address, accessKey)
       this.isAccessKeyDue = false
@@ -141,6 +144,8 @@ export class PrekeyPublisher {
       return this.#pending
     }
 
+    // If the mailbox lacks our signed prekey, it always gets that. New one-time prekeys are
+    // limited.
     const mayReplenish = nowMs() - this.#madeAtMs >= MAIL_REPLENISH_MS
     const isCurrent = await this.#isNewest(stock.signedPrekey)
     if (!isCurrent) {
@@ -154,6 +159,7 @@ export class PrekeyPublisher {
     return undefined
   }
 
+  /** Makes prekeys with `make`, and stores their secrets before anything is published. */
   async #generate(make: typeof replenish, oneTimeCount: number): Promise<Publication> {
     const { suite, me, storage } = this.#state
     const dateMs = this.#state.dateMs()
@@ -166,6 +172,7 @@ export class PrekeyPublisher {
     try {
       await storage.commit(changes)
     } catch (problem) {
+      // Restore the old prekeys in memory, so that we never publish keys that are not on disk.
       this.#state.setPrekeys(known, new Map())
       throw problem
     }

@@ -67,6 +67,8 @@ export class ProcessChannel<Message> {
 
   post(message: Message): void {
     this.#unsent.push(message)
+
+    // The first message schedules a flush, which also takes those that follow it.
     if (this.#unsent.length === 1) {
       void this.#tasks.run(() => this.#flush()).catch(this.#options.failed)
     }
@@ -191,6 +193,7 @@ export class ProcessChannel<Message> {
     await this.#storage.commit(changes)
   }
 
+  /** If we can take a member's lock, its process has ended. */
   async #forgetEndedMembers(): Promise<void> {
     for (const member of this.#others) {
       const unlock = this.#processes.tryLock(memberLock(member))

@@ -35,6 +35,8 @@ export async function enablePush(
   }
 
   const keys = await Promise.all(edges.map(fetchPushKey))
+
+  // A browser has only one subscription, so all edges must sign with the same key.
   const [key = '', otherKey] = new Set(keys)
   if (otherKey !== undefined) {
     throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {

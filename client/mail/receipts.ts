@@ -30,6 +30,8 @@ export class Receipts {
 
   constructor(context: LeaderContext, stored: readonly StoredReceipt[]) {
     this.#context = context
+
+    // `order` identifies a receipt. Counting from the date avoids the numbers of deleted ones.
     this.#lastOrder = Math.max(stored.at(-1)?.order ?? 0, context.state.dateMs())
 
     for (const receipt of stored) {

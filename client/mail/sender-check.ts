@@ -8,11 +8,14 @@
 //
 // A thief can go on writing with a replaced key, because puts are anonymous. So such a key counts
 // only for what the mailbox had stored before the replacement.
+//
+// An edge is *closed* if its users log in. A *pinned* key is the one that this device remembers for
+// a user, and a message is *unheard* while no listener can take it.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { InboxMessage } from '../../protocol/mail/inbox.ts'
+import type { InboxMessage } from '../../protocol/mail/inbox/types.ts'
 import type { Sender } from '../users/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
@@ -52,6 +55,7 @@ export class SenderCheck {
         return
       }
 
+      // Once one message of a sender is held, the later ones wait behind it.
       const held = this.#held.get(from)
       if (held === undefined && isAdmitted(sender, message)) {
         this.#verdicts.admit(message, confirmedUserId(sender))
@@ -63,8 +67,9 @@ export class SenderCheck {
       this.#held.set(from, messages)
       this.#verdicts.hold(message)
 
+      // The first held message starts the wait for a verdict, which then applies to all of them.
       if (held === undefined) {
-        void this.#settle(from)
+        void this.#resolveHeld(from)
       }
     })
   }
@@ -107,7 +112,7 @@ export class SenderCheck {
     }
   }
 
-  async #settle(from: PeerId): Promise<void> {
+  async #resolveHeld(from: PeerId): Promise<void> {
     const sender = await this.#awaitVerdict(from)
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
@@ -151,6 +156,7 @@ export class SenderCheck {
     return undefined
   }
 
+  /** Resolves once this key no longer awaits the application's approval, or we close. */
   async #whileUnapproved(from: PeerId): Promise<void> {
     const { table, events } = this.#context.users.pins
     const { signal } = this.#closing
@@ -175,8 +181,13 @@ function isKnown(sender: Sender | undefined): boolean {
   return sender?.kind === 'user' || sender?.kind === 'guest' || sender?.kind === 'replaced'
 }
 
-function isAdmitted(sender: Sender | undefined, { storedAtMs = Infinity }: InboxMessage): boolean {
-  return sender?.kind === 'replaced' ? storedAtMs < sender.replacedAtMs : isKnown(sender)
+function isAdmitted(sender: Sender | undefined, { storedAtMs }: InboxMessage): boolean {
+  if (sender?.kind !== 'replaced') {
+    return isKnown(sender)
+  }
+
+  // A message from a link has no time from the edge, so it cannot show that it came in time.
+  return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
 }
 
 function confirmedUserId(sender: Sender | undefined): string | undefined {

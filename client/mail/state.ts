@@ -33,6 +33,9 @@ import { type Storage, wallClockMs } from '../core/index.ts'
 import { Journal } from './journal.ts'
 import { ACCESS_KEY, type Changes, OWN_PREKEYS, PEERS, type PeerState } from './storage.ts'
 
+/** The mailbox tag of a device that we have not seen in a list yet. */
+const NO_MAILBOX_TAG = ''
+
 export class MailState {
   readonly suite: Suite
   readonly me: Identity
@@ -109,13 +112,15 @@ export class MailState {
       this.setPrekeys(forgetOldPrekeys(this.#prekeys, dateMs), changes)
 
       for (const [address, peer] of [...this.#peers]) {
+        // If only one session has been used for this long, no message can arrive in the others.
         const isSettled = peer.settledAtMs + MAIL_LATE_MS < dateMs
         const sessions = isSettled
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
           : peer.sessionRecord
         const sessionRecord = forgetOldKeys(sessions, dateMs)
 
-        const isLongGone = (peer.departedAtMs ?? Infinity) + MAIL_LATE_MS < dateMs
+        const { departedAtMs } = peer
+        const isLongGone = departedAtMs !== undefined && departedAtMs + MAIL_LATE_MS < dateMs
         if (isLongGone) {
           this.#deletePeer(address, changes)
         } else if (sessionRecord !== peer.sessionRecord) {
@@ -127,6 +132,7 @@ export class MailState {
 
   // ---- peers ------------------------------------------------------------------------------------
 
+  /** Returns what we know about a device, or a blank record that is not stored yet. */
   peer(address: DeviceAddress): PeerState {
     const known = this.#peers.get(address)
     if (known !== undefined) {
@@ -142,7 +148,7 @@ export class MailState {
       },
       accessKey: undefined,
       isContact: false,
-      mailboxTag: '',
+      mailboxTag: NO_MAILBOX_TAG,
       departedAtMs: undefined,
       settledAtMs: 0,
       envelopeIds: [],
@@ -188,6 +194,7 @@ export class MailState {
     const before = this.peer(address)
     const after = { ...before, ...fields }
 
+    // The most recently used session comes first. We record since when it has been the same one.
     const [formerSession] = before.sessionRecord.sessions
     const [session] = after.sessionRecord.sessions
     const isSameSession = session && formerSession && equalBytes(session.id, formerSession.id)
@@ -215,6 +222,7 @@ export class MailState {
    * lost envelopes, because they could not decrypt them or their mailbox was emptied.
    */
   applyList(peer: PeerId, list: DeviceList, changes: Changes): PeerId[] {
+    // A device that has left the list keeps its sessions for a while, for mail that is on its way.
     for (const { address, departedAtMs } of this.knownDevices(peer)) {
       const isListed = list.devices.includes(splitAddress(address).device)
       if (!isListed && departedAtMs === undefined) {
@@ -226,11 +234,12 @@ export class MailState {
     for (const [index, device] of (list.devices as PeerId[]).entries()) {
       const address = deviceAddress(peer, device)
       const known = this.peer(address)
-      const mailboxTag = list.mailboxTags?.[index] ?? ''
+      const mailboxTag = list.mailboxTags?.[index] ?? NO_MAILBOX_TAG
       if (mailboxTag !== known.mailboxTag || known.departedAtMs !== undefined) {
         this.setPeer(address, { mailboxTag, departedAtMs: undefined }, changes)
       }
 
+      // The device could not decrypt one of our envelopes, so it has lost our session.
       const isBroken = known.envelopeIds.some((id) => list.unreadable?.includes(id))
       if (isBroken) {
         const sessionRecord = abandonSessions(known.sessionRecord, this.dateMs())
@@ -241,7 +250,8 @@ export class MailState {
         this.setPeer(address, { sessionRecord }, changes)
       }
 
-      const wasEmptied = known.mailboxTag !== '' && known.mailboxTag !== mailboxTag
+      // The edge changes a mailbox's tag when it has lost its contents.
+      const wasEmptied = known.mailboxTag !== NO_MAILBOX_TAG && known.mailboxTag !== mailboxTag
       if (isBroken || wasEmptied) {
         lost.push(device)
       }

@@ -75,6 +75,7 @@ export const OUT_MESSAGES = table(
 )
 
 const UNADDRESSED_MESSAGE = t.record({
+  /** Restores the order of sending after a restart. */
   order: t.u48,
   id: messageIdCodec,
   userId: text,
@@ -118,6 +119,7 @@ export const OUT_STREAMS = table(
 )
 
 const RECEIPT = t.record({
+  /** Identifies the receipt, and grows with each new one. */
   order: t.u48,
   atMs: t.u48,
   id: messageIdCodec,

@@ -1,5 +1,8 @@
 // Lends this tab's links to the leader. Two endpoints first greet each other to name their devices,
 // which they do only once there is mail between them.
+//
+// A *link* is a live connection to one tab of a peer, which is called an *endpoint*. The *leader*
+// is the tab of this device that runs the outbox and the inbox.
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -18,9 +21,13 @@ const GREETING_WAIT_MS = 2_000
 
 interface GreetedEndpoint {
   readonly endpoint: Endpoint
+  /** Resolves when we know what the endpoint is, or have forgotten it. */
   readonly answered: PromiseWithResolvers<void>
+  /** Like `answered`, but gives up after `GREETING_WAIT_MS`. */
   waited?: Promise<void>
+  /** Set once the endpoint has greeted us. */
   link?: MailLink
+  /** True once the leader has confirmed that the peer has no persistent identity. */
   isEphemeral?: boolean
 }
 
@@ -98,6 +105,7 @@ export class TabLinks {
     }
   }
 
+  /** Sends the leader's frames, unless the endpoint has left or is now another user's. */
   forward(link: MailLink, frames: readonly LinkFrame[]): void {
     const endpoint = this.#greeted.get(link.endpoint)?.endpoint
     const isUsable =
@@ -158,6 +166,8 @@ export class TabLinks {
     { device, wantsReply }: Extract<LinkFrame, { kind: 'hello' }>,
   ): void {
     const greeted = this.#remember(from)
+
+    // A device id never equals its identity's id, and an endpoint cannot change its device.
     const isImpostor =
       device === from.id || (greeted.link !== undefined && greeted.link.device !== device)
     if (isImpostor) {
@@ -179,6 +189,7 @@ export class TabLinks {
 
     this.#listener.toLeader({ kind: 'linkOpened', link: greeted.link })
 
+    // An endpoint without a device counts as answered only once the leader has checked that claim.
     if (device !== undefined) {
       greeted.answered.resolve()
     }

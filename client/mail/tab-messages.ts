@@ -47,6 +47,7 @@ export interface MailLink {
 export type ToLeader =
   | { readonly kind: 'send'; readonly message: OutgoingMessage | UnaddressedMessage }
   | { readonly kind: 'cancel'; readonly id: string }
+  /** The application has read or refused a received message. */
   | {
       readonly kind: 'handled'
       readonly from: PeerId
@@ -55,8 +56,11 @@ export type ToLeader =
     }
   /** A tab listens for mail, but not on this message's channel. */
   | { readonly kind: 'unheard'; readonly from: PeerId; readonly id: string }
+  /** This channel has a listener for receipts, so the leader should repeat the stored ones. */
   | { readonly kind: 'listening'; readonly channel: string }
+  /** The application has had this receipt, so the leader can delete it. */
   | { readonly kind: 'receiptHeard'; readonly order: number }
+  /** The peer is reachable from this tab. The leader answers with `greet` if it has mail for it. */
   | { readonly kind: 'peerConnected'; readonly peer: PeerId }
   | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
   | {
@@ -69,6 +73,7 @@ export type ToLeader =
   | { readonly kind: 'joined' | 'flush' }
 
 export type FromLeader =
+  /** The message has reached a device or its mailbox, so `send()` can resolve. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
   /** The user of an unaddressed message has been found. */
   | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
@@ -83,11 +88,14 @@ export type FromLeader =
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
   /** Tabs refuse this message if it is still waiting for a listener. */
   | { readonly kind: 'withdrawn'; readonly from: PeerId; readonly id: string }
+  /** Tabs that are connected to this peer should ask it for its device, to open a link for mail. */
   | { readonly kind: 'greet'; readonly peer: PeerId }
   /** The peer has no persistent identity, so messages to it take the link directly. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }
+  /** The tab that has this link should send the frames on it. */
   | { readonly kind: 'linkSend'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
   | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
+  /** Answers `flush`. */
   | { readonly kind: 'flushed' }
 
 export type TabMessage =

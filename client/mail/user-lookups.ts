@@ -24,10 +24,12 @@ export class UserLookups {
     this.#users = users
   }
 
+  /** The keys that this device remembers for other users. */
   get pins(): Pins {
     return this.#users.pins
   }
 
+  /** This client's own user id. */
   get own(): string | undefined {
     return this.#users.userId
   }
@@ -42,7 +44,7 @@ export class UserLookups {
    * seen the user and cannot reach the directory.
    */
   find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    return shared(this.#records, `${isFresh} ${userId}`, () =>
+    return sharePending(this.#records, `${isFresh} ${userId}`, () =>
       this.#users.find(userId, { isFresh }),
     )
   }
@@ -52,7 +54,7 @@ export class UserLookups {
    * even while we are offline.
    */
   recipientOf(peer: PeerId): Promise<string | undefined> {
-    return shared(this.#recipients, peer, () => {
+    return sharePending(this.#recipients, peer, () => {
       const lookup = this.#users
         .userIdOf(peer)
         .catch(this.#host.report.failure("looking up a peer's user"))
@@ -72,7 +74,7 @@ export function isTemporary(error: unknown): boolean {
 }
 
 /** Returns the pending promise for this key, and calls `load` only if there is none. */
-function shared<Key, Value>(
+function sharePending<Key, Value>(
   pending: Map<Key, Promise<Value>>,
   key: Key,
   load: () => Promise<Value>,

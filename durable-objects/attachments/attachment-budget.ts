@@ -34,6 +34,7 @@ interface ChargeRecord {
   readonly userId: string | undefined
   readonly size: number
   readonly uploadedAtMs: number
+  /** The total for the chunks that have arrived so far. */
   readonly charged: Amount
 }
 
@@ -57,6 +58,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const unpaid = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
     const record = kv.get<ChargeRecord>(CHARGES + attachment) ?? unpaid
 
+    // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
+    // not grown, this chunk is a repeat and has been charged already.
     const charged = uploadCost(size, index)
     if (charged.bytes <= record.charged.bytes) {
       return undefined
@@ -96,6 +99,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     })
     const attachments = entries.filter((entry) => matchesSearch(entry, search))
 
+    // Only a full page can have a successor.
     const lastKey = rows[PAGE_ROWS - 1]?.[0]
     return { attachments, next: lastKey?.slice(prefix.length) }
   }

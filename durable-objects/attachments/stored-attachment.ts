@@ -21,6 +21,9 @@ const HEADER = 'header'
 const DELETE_RETRY_MS = HOUR_MS
 
 interface Header {
+  /**
+   * A `detached` attachment was removed from its document, and can be restored until it expires.
+   */
   readonly state: 'uploading' | 'complete' | 'detached' | 'deleting'
   readonly size: number
   readonly uploader: string
@@ -117,16 +120,18 @@ export class StoredAttachment implements AttachmentService {
     const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
     const header: Header = known ?? { state: 'uploading', size, uploader, expiresAtMs }
 
-    if (header.uploader !== uploader || header.size !== size || header.state === 'deleting') {
+    const isSameUpload = header.uploader === uploader && header.size === size
+    if (!isSameUpload || header.state === 'deleting') {
       return { kind: 'unexpected' }
     }
 
-    if (this.#has(index)) {
+    if (this.#hasChunk(index)) {
       return { kind: 'stored' }
     }
 
+    // Chunks must arrive in order, from the last to the first.
     const isStart = index === chunkCount(size) - 1
-    if (!isStart && !this.#has(index + 1)) {
+    if (!isStart && !this.#hasChunk(index + 1)) {
       return { kind: 'unexpected' }
     }
 
@@ -137,6 +142,7 @@ export class StoredAttachment implements AttachmentService {
 
     this.#storage.kv.put(chunkKey(index), sealed)
 
+    // Chunk 0 completes the file, whose lifetime begins now.
     if (index === 0) {
       this.#save({ ...header, state: 'complete', expiresAtMs: Date.now() + ttlMs })
     } else if (known === undefined) {
@@ -146,10 +152,11 @@ export class StoredAttachment implements AttachmentService {
     return { kind: 'stored' }
   }
 
-  #has(index: number): boolean {
+  #hasChunk(index: number): boolean {
     return this.#storage.kv.get(chunkKey(index)) !== undefined
   }
 
+  /** Stores the header, and sets the alarm to its expiry. */
   #save(header: Header): void {
     const { expiresAtMs } = header
     this.#storage.kv.put(HEADER, header)

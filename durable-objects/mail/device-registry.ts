@@ -1,10 +1,11 @@
 // Stores an identity's devices in its first mailbox. protocol/mail/mailbox/device-roster.ts has the
 // rules.
 //
-// Each removed device has a small row of its own, which is only ever read by its key. In a bounded
-// list, later removals would push a device out, and so let it back in.
+// The *roster* lists the devices. A device's index in it is its *slot*, which determines its
+// mailbox. Each removed device also has a *tombstone*, a row of its own that keeps it from
+// enrolling again. In a bounded list, later removals would push a device out, and so let it back
+// in.
 
-import { NEVER } from '../../protocol/core/base/units.ts'
 import {
   type Admission,
   admitDevice,
@@ -21,11 +22,14 @@ const ROSTER_KEY = 'roster'
 const REMOVED_PREFIX = 'removed/'
 
 interface Tombstone {
-  /** Like a user's entry in the directory, a removal by that user never expires. */
+  /** True if the tombstone is kept even when an abandoned mailbox is deleted. */
   readonly outlivesMailbox: boolean
   /** The login that the removal has ended. A later one lets the device come back. */
   readonly loggedInAtMs?: number | undefined
 }
+
+/** Marks a roster as signed out, without making it look as if a removal had just happened. */
+const LONG_AGO_MS = 0
 
 export class DeviceRegistry {
   readonly #kv: DurableObjectStorage['kv']
@@ -41,14 +45,15 @@ export class DeviceRegistry {
   /** Returns what `admit` would do, without writing anything. */
   preview(request: DeviceRequest): Admission & { readonly needsWrite: boolean } {
     const tombstone = this.#kv.get<Tombstone>(REMOVED_PREFIX + request.id)
-    const hasNewLogin = (request.loggedInAtMs ?? 0) > (tombstone?.loggedInAtMs ?? NEVER)
-    if (tombstone !== undefined && !hasNewLogin) {
+    if (tombstone !== undefined && !hasLoggedInAgain(request, tombstone)) {
       return { kind: 'refused', reason: 'device-removed', needsWrite: false }
     }
 
     const { roster } = this
     const admission = admitDevice(roster, request, Date.now())
-    return { ...admission, needsWrite: admission.kind !== 'refused' && admission.roster !== roster }
+    const needsWrite = admission.kind !== 'refused' && admission.roster !== roster
+
+    return { ...admission, needsWrite }
   }
 
   admit(request: DeviceRequest): Admission {
@@ -61,14 +66,18 @@ export class DeviceRegistry {
     return admission
   }
 
-  /** Makes an identity that has never had a device look like one whose devices have signed out. */
+  /**
+   * Makes an identity that has never had a device look like one whose devices have signed out.
+   * Senders then leave mail for the next login, instead of concluding that there is no mailbox.
+   */
   markSignedOut(): void {
     const { roster } = this
     if (roster.devices.length === 0) {
-      this.#kv.put(ROSTER_KEY, { ...roster, removedAtMs: 0 })
+      this.#kv.put(ROSTER_KEY, { ...roster, removedAtMs: LONG_AGO_MS })
     }
   }
 
+  /** Records that a device's mailbox no longer holds the mail of the device that it replaced. */
   markCleared(id: string): void {
     const { roster } = this
     this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })
@@ -78,10 +87,14 @@ export class DeviceRegistry {
   remove(removal: DeviceRemoval): number {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
-    if (!this.#kv.get<Tombstone>(key)?.outlivesMailbox) {
+
+    // A user's removal of another device is permanent, so a later sign-out must not overwrite it.
+    const hasPermanentTombstone = this.#kv.get<Tombstone>(key)?.outlivesMailbox
+    if (!hasPermanentTombstone) {
+      const isRemovedByUser = isUser && !isSelf
       const devices = removableDevices(this.roster)
       const loggedInAtMs = devices.find((device) => device.id === id)?.loggedInAtMs
-      this.#kv.put<Tombstone>(key, { outlivesMailbox: isUser && !isSelf, loggedInAtMs })
+      this.#kv.put<Tombstone>(key, { outlivesMailbox: isRemovedByUser, loggedInAtMs })
     }
 
     const roster = removeDevice(this.roster, removal, Date.now())
@@ -101,4 +114,13 @@ export class DeviceRegistry {
       }
     }
   }
+}
+
+/** A removal that ended no login cannot be undone by logging in again. */
+function hasLoggedInAgain(request: DeviceRequest, tombstone: Tombstone): boolean {
+  if (request.loggedInAtMs === undefined || tombstone.loggedInAtMs === undefined) {
+    return false
+  }
+
+  return request.loggedInAtMs > tombstone.loggedInAtMs
 }

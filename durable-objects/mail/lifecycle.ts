@@ -46,8 +46,9 @@ export class MailboxExpiry {
    * for free. Storing the first expiry time is included in the cost of creating the mailbox.
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
-    const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) {
+    const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
+    const needsRenewal = storedMs !== undefined && storedMs < Date.now() + MAILBOX_ABANDONED_MS
+    if (payer === undefined || !needsRenewal) {
       this.#postpone()
       return
     }
@@ -61,7 +62,10 @@ export class MailboxExpiry {
     this.#ctx.waitUntil(postponing)
   }
 
-  /** Returns the time at which the mailbox will count as abandoned. */
+  /**
+   * Moves the expiry ahead, unless it was moved recently. Returns the time at which the mailbox
+   * will count as abandoned.
+   */
   #postpone(): number {
     const { kv } = this.#ctx.storage
     const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
@@ -81,6 +85,7 @@ export class MailboxExpiry {
    * alarm. Call this only when the mailbox is empty.
    */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
+    // A mailbox that is in use has its expiry postponed, whatever time is stored.
     const storedMs = isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
     const atMs = storedMs ?? this.#postpone()
     if (atMs > Date.now()) {
@@ -90,8 +95,8 @@ export class MailboxExpiry {
     // Block other requests, so that no put is confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
       // If another object cannot be reached, we keep the mailbox and check again later.
-      const isReleased = await this.#release().catch(() => false)
-      if (isReleased) {
+      const isRetired = await this.#tryToRetire().catch(() => false)
+      if (isRetired) {
         await erase()
       } else {
         this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
@@ -100,8 +105,8 @@ export class MailboxExpiry {
   }
 
   /** Removes the mailbox from the metrics. Resolves to false if the mailbox is still needed. */
-  async #release(): Promise<boolean> {
-    if (await this.#isNeeded()) {
+  async #tryToRetire(): Promise<boolean> {
+    if (await this.#isNeededByOtherDevices()) {
       return false
     }
 
@@ -110,7 +115,7 @@ export class MailboxExpiry {
   }
 
   /** True if this mailbox holds the device list and another device's mailbox still exists. */
-  async #isNeeded(): Promise<boolean> {
+  async #isNeededByOtherDevices(): Promise<boolean> {
     const { name } = this.#ctx.id
     const mailbox = parseMailboxName(name)
     const isFirst = mailbox !== undefined && name === mailboxObjectName(mailbox.network, mailbox.id)

@@ -1,4 +1,7 @@
 // Verifies the proof that comes with each put. Keys are derived on first use and cached.
+//
+// A *put* is a request to store one envelope. A contact proves its right with a MAC under the
+// owner's access key, and a stranger with a proof of work.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
@@ -59,6 +62,7 @@ export class ProofVerifier {
         sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined
       puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
 
+      // One request must not make us verify many proofs of work.
       if (sender === 'stranger') {
         break
       }

@@ -23,7 +23,7 @@ interface StoredSubscription extends Subscription {
 
 const KEY = 'push'
 /** Stored in place of a deleted subscription, so that unsubscribing keeps the quiet period. */
-const NONE: Subscription = { endpoint: '', contact: '' }
+const UNSUBSCRIBED: Subscription = { endpoint: '', contact: '' }
 /** The statuses with which a push service reports that a subscription has ended. */
 const GONE = [404, 410]
 
@@ -47,10 +47,13 @@ export class Pusher {
 
     const { kv } = this.#ctx.storage
     const quietUntilMs = kv.get<StoredSubscription>(KEY)?.quietUntilMs ?? 0
-    if (subscription === null && quietUntilMs <= Date.now()) {
+    const isQuiet = quietUntilMs > Date.now()
+
+    // The row must outlast the quiet period, or subscribing again would allow another push at once.
+    if (subscription === null && !isQuiet) {
       kv.delete(KEY)
     } else if (this.#stored?.endpoint !== subscription?.endpoint) {
-      this.#store(subscription ?? NONE, quietUntilMs)
+      this.#store(subscription ?? UNSUBSCRIBED, quietUntilMs)
     }
   }
 
@@ -94,13 +97,14 @@ export class Pusher {
     }
 
     const stored = this.#ctx.storage.kv.get<StoredSubscription>(KEY)
-    return stored?.endpoint === NONE.endpoint ? undefined : stored
+    return stored?.endpoint === UNSUBSCRIBED.endpoint ? undefined : stored
   }
 
   #store({ endpoint, contact }: Subscription, quietUntilMs: number): void {
     this.#ctx.storage.kv.put(KEY, { endpoint, contact, quietUntilMs })
   }
 
+  /** Sends a push. If that fails, it deletes a dead subscription or shortens the quiet period. */
   async #push(subscription: Subscription): Promise<void> {
     const status = await this.#send(subscription).catch(() => undefined)
 
@@ -110,13 +114,14 @@ export class Pusher {
       return
     }
 
-    if (GONE.includes(status ?? 0)) {
+    if (status !== undefined && GONE.includes(status)) {
       this.#ctx.storage.kv.delete(KEY)
     } else {
       this.#store(subscription, Date.now() + PUSH_RETRY_MS)
     }
   }
 
+  /** Resolves to the push service's status, or to undefined if the settings forbid the request. */
   async #send({ endpoint, contact }: Subscription): Promise<number | undefined> {
     const { PUSH_SECRET: secret } = readSettings(PUSH_SETTINGS, this.#settings)
     const { origin } = new URL(endpoint)

@@ -7,6 +7,10 @@
 //
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
 // put is on disk.
+//
+// Each device of an identity has its own mailbox, and is that mailbox's *owner*. The first mailbox
+// also stores the *roster*, the list of the identity's devices. A *payer* is the address or user
+// whose storage budget a write is charged to. Without one, the write is not charged.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -126,20 +130,22 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #mailbox: MailboxAddress | undefined
   readonly #tables = mailboxTables(this.ctx.storage)
   readonly #expiry: MailboxExpiry
-  readonly #owner = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
+  readonly #ownerStore = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
   readonly #alarm = new Alarm(this.ctx, this.#tables.read() !== undefined)
   readonly #registry = new DeviceRegistry(this.ctx.storage)
   readonly #proofs: ProofVerifier
-  readonly #prekeys = new PrekeyDispenser(this.#owner)
+  readonly #prekeys = new PrekeyDispenser(this.#ownerStore)
   readonly #reporter: MetricsReporter
   readonly #budget = new Budget(this.env, Date.now)
   readonly #pusher = new Pusher(this.ctx, this.env)
   #loadedMachine: MailboxMachine | undefined
   #payingToOpen: Promise<void> | undefined
-  #verifying = 0
+  /** The number of batches that are being verified or stored. */
+  #batchesInFlight = 0
   #storeFailures = 0
   /** The latest storage error. `put` rethrows this error if its cause was a Cloudflare quota. */
   #storeError: unknown
+  /** The machine's `changes` at the last report to the metrics service. */
   #reportedChanges = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
@@ -159,13 +165,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     } as const
 
     this.#reporter = new MetricsReporter(env, source, () => ({
-      gauges: this.#owner.opened ? this.#machine.gauges(Date.now()) : undefined,
+      gauges: this.#ownerStore.opened ? this.#machine.gauges(Date.now()) : undefined,
     }))
     this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#reporter)
     this.#proofs = new ProofVerifier(env, this.#mailbox?.id ?? new Uint8Array(SIZES.hash))
   }
 
   // ---- the owner's socket -----------------------------------------------------------------------
+  // The owner gets envelopes pushed over a WebSocket, and acknowledges them there.
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     const hello = tryDecodeHello(upgrade.headers.get(HELLO_HEADER) ?? '')
@@ -179,8 +186,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return BUSY
     }
 
-    for (const before of this.sockets.all.keys()) {
-      this.sockets.close(before, 'superseded')
+    // A mailbox has one connection, so the newest replaces any other.
+    for (const previous of this.sockets.all.keys()) {
+      this.sockets.close(previous, 'superseded')
     }
 
     // This loads the machine before the socket is added, or it would try to resume that socket.
@@ -189,7 +197,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#sendToOwner(this.#openingFrames(upgrade, stored))
 
     this.#pusher.ownerConnected()
-    this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
+    this.#dispatch({ kind: 'hello', window: hello, cursor: hello.cursor })
     return undefined
   }
 
@@ -200,11 +208,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       version: WIRE_VERSION,
       keepAliveMs: KEEP_ALIVE_MS,
       stored,
-      oneTimeLeft: this.#owner.oneTimeLeft,
+      oneTimeLeft: this.#ownerStore.oneTimeLeft,
     })
     const frames: Uint8Array[] = [ready]
 
-    const head = this.#owner.prekeyHead()
+    const head = this.#ownerStore.prekeyHead()
     const publicKey = head && readHead(head)?.publicKey
     if (publicKey !== undefined) {
       frames.push(encodeMail({ kind: 'signedPrekey', publicKey }))
@@ -234,6 +242,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
+    // The only other valid frame asks for a new pass. Anything else is answered with a refusal.
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     const tokens = wantsPass ? TOKEN_COST.pass : TOKEN_COST.message
 
@@ -253,14 +262,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
-    this.#receive({ kind: 'wake' })
+    this.#dispatch({ kind: 'wake' })
 
     // A mailbox that still has envelopes is not abandoned, and has an alarm set for their expiry.
-    if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) {
+    if (!this.#ownerStore.opened || this.#machine.wakeAtMs !== undefined) {
       return
     }
 
-    const isInUse = this.sockets.all.size > 0 || this.#verifying > 0
+    const isInUse = this.sockets.all.size > 0 || this.#batchesInFlight > 0
     await this.#expiry.check(isInUse, () => {
       this.#loadedMachine = undefined
       return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
@@ -294,14 +303,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return refused('no-such-mailbox')
     }
 
-    if (this.#verifying >= VERIFYING_MAX) {
+    if (this.#batchesInFlight >= VERIFYING_MAX) {
       return refused('rate-limited', BUSY_RETRY_MS)
     }
 
-    this.#verifying++
+    this.#batchesInFlight++
 
     try {
-      const rules = this.#owner.access()
+      const rules = this.#ownerStore.access()
       const { puts, refusal } = await this.#proofs.verify(requests, audience, address, rules)
 
       if (refusal !== undefined) {
@@ -313,15 +322,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         }
       }
 
+      // The application's server has no access key, but gets the limits of a contact.
       const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
       return await this.#payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
     } finally {
-      this.#verifying--
+      this.#batchesInFlight--
     }
   }
 
+  /** Reads envelopes for an owner that uses HTTP. Returns undefined if the cursor is malformed. */
   page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
-    if (this.#owner.opened) {
+    if (this.#ownerStore.opened) {
       this.#expiry.noteOwnerSeen(this.#budget, payer)
     }
 
@@ -334,9 +345,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
     const storedBytes = () => this.#machine.stats(Date.now()).bytes
     const bytesBefore = storedBytes()
-    const { deleted } = this.#receive({ kind: 'ack', ids })
+    const { deleted } = this.#dispatch({ kind: 'ack', ids })
 
     const freed = bytesBefore - storedBytes()
+
+    // Only a large amount is worth the request that credits it to the budget.
     if (freed >= RELEASED_BYTES_MIN) {
       this.ctx.waitUntil(this.#budget.release(freed))
     }
@@ -345,6 +358,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   // ---- prekeys and access -----------------------------------------------------------------------
+  // What senders need in order to write: keys to encrypt to, and the rules for who may.
 
   /**
    * Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no
@@ -359,7 +373,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     if (this.#prekeys.isNewest(split)) {
-      return this.#owner.oneTimeLeft
+      return this.#ownerStore.oneTimeLeft
     }
 
     const { kv } = this.ctx.storage
@@ -372,16 +386,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.#prekeys.publish(split)
-    return this.#owner.oneTimeLeft
+    return this.#ownerStore.oneTimeLeft
   }
 
+  /** Hands a sender the prekeys for a new session, and warns the owner if few are left. */
   draw(request: PrekeyDraw) {
     if (!this.opened()) {
       return undefined
     }
 
     const result = this.#prekeys.draw(request, Date.now())
-    const left = this.#owner.oneTimeLeft
+    const left = this.#ownerStore.oneTimeLeft
     if (result.oneTime && left <= MAILBOX_PREKEYS_LOW) {
       this.#sendToOwner([encodeMail({ kind: 'prekeysLeft', left })])
     }
@@ -397,22 +412,23 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     await this.#open(payer)
 
     const serialize = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
-    if (serialize(rules) === serialize(this.#owner.access())) {
+    if (serialize(rules) === serialize(this.#ownerStore.access())) {
       return
     }
 
     await this.#budget.pay(payer, ownerCost(1))
-    this.#owner.setAccess(rules)
+    this.#ownerStore.setAccess(rules)
   }
 
   // ---- devices ----------------------------------------------------------------------------------
+  // The roster's methods are called on the first mailbox, and the others on a device's own.
 
   /**
    * To senders, the mailbox of a replaced identity no longer exists. That makes them look the user
    * up again.
    */
   opened(): boolean {
-    return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
+    return this.#ownerStore.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
   }
 
   /**
@@ -429,7 +445,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   devices() {
-    return this.#owner.opened ? this.roster().devices : []
+    return this.#ownerStore.opened ? this.roster().devices : []
   }
 
   /** Returns everything that senders are told about the identity. */
@@ -439,8 +455,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return { all: devices, removedAtMs, unreadable }
   }
 
+  /**
+   * Records envelopes that a device could not decrypt, so that their senders start new sessions.
+   */
   async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
-    if (!this.#owner.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) {
+    if (!this.#ownerStore.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) {
       return
     }
 
@@ -448,6 +467,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.ctx.storage.kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
   }
 
+  /** Enrols a device, or updates when it was last seen. */
   async addDevice(request: DeviceRequest, payer?: Payer): Promise<Admission> {
     const preview = this.#registry.preview(request)
     if (preview.kind === 'refused') {
@@ -475,8 +495,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#registry.markSignedOut()
   }
 
+  /** Returns the slot that the device had, or -1 if it had none. */
   removeDevice(removal: DeviceRemoval): number {
-    return this.#owner.opened ? this.#registry.remove(removal) : -1
+    return this.#ownerStore.opened ? this.#registry.remove(removal) : -1
   }
 
   /** Passes a frame on to the owner, if it is connected. */
@@ -493,7 +514,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.sockets.close(socket, reason)
     }
 
-    if (!this.#owner.opened) {
+    if (!this.#ownerStore.opened) {
       return
     }
 
@@ -503,6 +524,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     this.deletePrekeys()
 
+    // Each deletion moves the next envelopes to the first page.
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
     for (let page = firstPage(); page.length > 0; page = firstPage()) {
       if (!this.deleteEnvelopes(page.map(({ id }) => id))) {
@@ -520,18 +542,19 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     this.vacate('superseded')
 
-    if (this.#owner.opened) {
+    if (this.#ownerStore.opened) {
       kv.put(CLEARED_FOR_KEY, enrolledAtMs)
     }
   }
 
+  /** Records in the roster that `clearFor` has succeeded in this device's mailbox. */
   markCleared(device: string): void {
     this.#registry.markCleared(device)
   }
 
   /** Called when another of the owner's devices takes over this mailbox. */
   deletePrekeys(): void {
-    this.#owner.deletePrekeys()
+    this.#ownerStore.deletePrekeys()
     this.#pusher.deviceReplaced()
   }
 
@@ -542,7 +565,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Called by the health route and by tests. Writes nothing. */
   probe() {
     return {
-      opened: this.#owner.opened,
+      opened: this.#ownerStore.opened,
       sockets: this.sockets.all.size,
       storeFailures: this.#storeFailures,
     }
@@ -561,13 +584,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#loadedMachine = new MailboxMachine(store, config, randomIncarnation())
 
     for (const { state } of this.sockets.all.values()) {
-      this.#receive({ kind: 'resumed', state })
+      this.#dispatch({ kind: 'resumed', state })
     }
 
     return this.#loadedMachine
   }
 
-  /** Nothing is awaited between the writes, so the platform commits them together. */
+  /**
+   * Charges the budget for as many puts as it covers, stores them, and refunds those that stored
+   * nothing new. Nothing is awaited between the writes, so the platform commits them together.
+   */
   async #payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
     const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
     const putCost = (put: Put) =>
@@ -585,7 +611,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     for (const put of paid) {
       // After a refusal the remaining puts are not attempted, but they are still refunded.
       const outcome: PutOutcome =
-        refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
+        refusal ?? (this.#dispatch({ kind: 'put', put }).outcome as PutOutcome)
       if (outcome.ok) {
         stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
       } else {
@@ -599,6 +625,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       }
     }
 
+    // Refusals and repeats change the metrics, but not the machine's `changes`.
     if (refusal !== undefined || stored.some(({ known }) => known)) {
       this.#reporter.changed(payer)
     }
@@ -607,6 +634,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.#pusher.notify()
     }
 
+    // After a partial success, the sender repeats the rest and learns of the refusal then.
     if (refusal === undefined || stored.length > 0) {
       return { ok: true, stored }
     }
@@ -630,7 +658,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#expiry.noteOwnerSeen(this.#budget, payer)
 
     if (this.#loadedMachine !== undefined) {
-      this.#receive({ kind: 'ownerLeft' })
+      this.#dispatch({ kind: 'ownerLeft' })
     }
   }
 
@@ -651,7 +679,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** Runs the machine and performs its effects. Returns the result of a `put` or an `ack`. */
-  #receive(input: MailboxInput) {
+  #dispatch(input: MailboxInput) {
     const result: { outcome?: PutOutcome; deleted?: number } = {}
     const frames: Uint8Array[] = []
 
@@ -710,7 +738,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
   async #open(payer: Payer): Promise<void> {
-    if (!this.#owner.opened) {
+    if (!this.#ownerStore.opened) {
       // A new owner's first requests arrive concurrently, and share a single charge for creating
       // the mailbox.
       this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
@@ -721,11 +749,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     this.#expiry.noteOwnerSeen(this.#budget, payer)
 
-    if (this.#owner.opened) {
+    if (this.#ownerStore.opened) {
       return
     }
 
-    this.#owner.open()
+    this.#ownerStore.open()
     this.#reporter.changed(undefined)
   }
 }

@@ -32,6 +32,7 @@ export const envelopes = sqliteTable('envelopes', {
 
 /** The owner's access rules, in a single row. The row exists once the mailbox has been opened. */
 export const owners = sqliteTable('owners', {
+  /** Always 1, so that there is a single row. */
   one: integer().primaryKey(),
   strangers: integer({ mode: 'boolean' }).notNull(),
   /** The access keys, concatenated. */

@@ -1,5 +1,9 @@
 // A mailbox's storage in SQLite. The tables are only created when the owner opens the mailbox, so
 // requests to a mailbox that does not exist store nothing.
+//
+// Cloudflare bills each row written, so the mailbox's counters have no row of their own. Deleting
+// envelopes empties one of their rows and leaves the counters in it, and the row with the highest
+// `revision` has the current ones.
 
 import { desc, eq, gt, lt, sql } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -79,17 +83,19 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     const heads: EnvelopeHead[] = []
     this.#emptyRows.length = 0
 
-    for (const { rowId, revision, id, head: json } of this.#tables.read()?.heads.all() ?? []) {
+    for (const row of this.#tables.read()?.heads.all() ?? []) {
+      const { rowId, revision, id } = row
       this.#lastRowId = Math.max(this.#lastRowId, rowId)
 
       if (revision > this.#countsRow.revision) {
         this.#countsRow = { rowId, revision }
       }
 
-      if (json === '') {
+      const isEmptyRow = row.head === ''
+      if (isEmptyRow) {
         this.#emptyRows.push(rowId)
       } else {
-        const head: EnvelopeHead = { ...JSON.parse(json), id }
+        const head: EnvelopeHead = { ...JSON.parse(row.head), id }
         this.#rowIds.set(head.seq, rowId)
         heads.push(head)
       }
@@ -260,9 +266,9 @@ export class SqliteOwnerStore implements OwnerStore {
       return undefined // The mailbox was never opened, or has been deleted.
     }
 
-    const row = this.#rules ? undefined : db.select().from(owners).get()
-    if (row !== undefined) {
-      this.#rules = { keys: t.decode(ACCESS_KEYS, row.keys), strangers: row.strangers }
+    if (this.#rules === undefined) {
+      const row = db.select().from(owners).get()
+      this.#rules = row && { keys: t.decode(ACCESS_KEYS, row.keys), strangers: row.strangers }
     }
 
     return this.#rules

@@ -3,6 +3,9 @@
 //
 // The core's ledger assumes that data expires. A document's attachments stay for as long as the
 // document does, so this ledger counts stored bytes until they have really been deleted.
+//
+// A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
+// to. It is identified by a number.
 
 import { type Amount, covers, dayOf, NOTHING, plus } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
@@ -39,9 +42,13 @@ const LIGHT_USE = 0.1
 const OBJECT_COST: Amount = { rows: 24, bytes: 24_576 }
 
 export interface UploadTotals {
+  /** The day that `today` and `payers` count, in days since 1970. */
   readonly day: number
+  /** What all payers together have uploaded on that day. */
   readonly today: Amount
+  /** What each payer has uploaded on that day. */
   readonly payers: ReadonlyMap<number, Amount>
+  /** The bytes that are stored now, whenever they were uploaded. */
   readonly storedBytes: number
   readonly storedByPayer: ReadonlyMap<number, number>
 }
@@ -136,6 +143,7 @@ function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale:
     return 'the storage for the attachments of this address or user is full'
   }
 
+  // Only a light user may take the last part of the storage, and below, of the daily budget.
   const storageShare = payerBytes <= LIGHT_USE * payerBytesMax ? 1 : SHARE_FOR_ALL
   if (totals.storedBytes + cost.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
     return "the edge's storage for attachments is full"

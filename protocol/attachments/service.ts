@@ -18,6 +18,7 @@ export interface ChunkUpload {
   /** The user id or peer id of the caller. */
   readonly uploader: string
   readonly userId: string | undefined
+  /** The address or user whose budget is charged. */
   readonly payer: Payer
 }
 
@@ -66,7 +67,9 @@ export interface AttachmentService {
 export interface AttachmentBudgetService {
   /** Returns undefined if the chunk was granted, and otherwise says which budget is too small. */
   chargeChunk(attachment: string, chunk: ChunkCharge): string | undefined
+  /** Returns one page of a network's attachments. */
   list(network: string, search: AttachmentSearch): AttachmentPage
+  /** Credits the attachment's storage back to its payer. */
   release(attachment: string): void
   storedBytes(): number
 }

@@ -1,8 +1,9 @@
 // The cumulative acknowledgement with which a device tells a sender what became of its messages.
 //
-// Each acknowledgement describes a whole stream, so a later one makes up for any that were lost.
-// Consecutive messages with the same fate form a run, which keeps it small: ten thousand messages
-// that have all been read take nine bytes.
+// Each acknowledgement describes a whole stream (the numbered messages from one sender at one
+// priority), so a later one makes up for any that were lost. What became of a message is its
+// *fate*. Consecutive messages with the same fate form a *run*, which keeps an acknowledgement
+// small: ten thousand messages that have all been read take nine bytes.
 
 import * as t from '../core/base/codec.ts'
 
@@ -35,6 +36,7 @@ export const ACKNOWLEDGEMENT = t.record({
 })
 export type Acknowledgement = t.Infer<typeof ACKNOWLEDGEMENT>
 
+/** Returns the number of the last message that has a fate. Numbers start at 1. */
 export function lastNumber(runs: readonly Run[]): number {
   return runs.at(-1)?.through ?? 0
 }
@@ -45,6 +47,7 @@ export function findFate(runs: readonly Run[], number: number): Fate | undefined
 
 /** Records one message's fate. Any numbers between the last run and this one are skipped. */
 export function withFate(runs: readonly Run[], number: number, fate: Fate): readonly Run[] {
+  // Split the run that contains the message. `compact` joins the pieces whose fates agree.
   return compact([
     ...runs.filter((run) => run.through < number - 1),
     { through: number - 1, fate: findFate(runs, number - 1) ?? 'skipped' },
@@ -59,6 +62,7 @@ export function forgetBefore(runs: readonly Run[], oldest: number): readonly Run
   return compact([{ through: oldest - 1, fate: 'skipped' }, ...remaining])
 }
 
+/** Merges neighbouring runs with the same fate, and skips the oldest beyond `RUNS_MAX`. */
 function compact(runs: readonly Run[]): readonly Run[] {
   const merged = runs.filter((run, index) => run.fate !== runs[index + 1]?.fate)
   if (merged.length <= RUNS_MAX) {

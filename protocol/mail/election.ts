@@ -24,10 +24,12 @@ export const ELECTION_RETRY_MS = 5_000
 export type ElectionInput =
   /** The tab has opened or resumed. */
   | { readonly kind: 'start' }
+  /** The tab is about to be frozen, or put into the back/forward cache. */
   | { readonly kind: 'suspend' }
   | { readonly kind: 'lockAcquired' }
   /** Another tab has stolen the lock. */
   | { readonly kind: 'lockLost' }
+  /** The leader has replied to a ping, or has announced itself. */
   | { readonly kind: 'leaderAnswered' }
   /** The lock or the storage has failed. */
   | { readonly kind: 'failed' }
@@ -100,6 +102,7 @@ export class ElectionMachine implements Machine<ElectionInput, ElectionEffect> {
       return []
     }
 
+    // The pause after a failure is over.
     if (this.#state === 'resigned') {
       return this.#campaign(nowMs, { steal: false })
     }
@@ -111,6 +114,7 @@ export class ElectionMachine implements Machine<ElectionInput, ElectionEffect> {
     return [this.#ping(nowMs)]
   }
 
+  /** Drops any earlier claim, and queues for the lock as a follower. */
   #campaign(nowMs: number, { steal }: { steal: boolean }): ElectionEffect[] {
     this.#state = 'following'
     this.#unansweredPings = 0

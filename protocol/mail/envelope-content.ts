@@ -1,11 +1,17 @@
 // The content of an envelope, and the frames in which a link carries the same content. README.md
 // shows the layouts.
+//
+// A *link* is a live connection between two tabs. A *stream* is the numbered messages from one
+// sender to one recipient at one priority.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { ACKNOWLEDGEMENT, messageNumberCodec, streamIdCodec } from './acknowledgement.ts'
 import { priorityCodec } from './frames.ts'
 import { ACCESS_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
+
+/** How a message has travelled: over a link, which is direct or relayed, or through a mailbox. */
+export type Path = 'direct' | 'relay' | 'mailbox'
 
 export const messageIdCodec = t.base64url(16)
 export const ackKeyCodec = t.base64url(32)
@@ -15,6 +21,7 @@ export function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> 
   return t.sized(t.optional(codec), t.u8)
 }
 
+/** An earlier message of the same stream, which the receiver has not acknowledged yet. */
 const PREDECESSOR = t.record({ number: messageNumberCodec, expiresAtMs: t.u48 })
 export type Predecessor = t.Infer<typeof PREDECESSOR>
 
@@ -23,7 +30,7 @@ const HEADING = t.record({
   stream: streamIdCodec,
   priority: priorityCodec,
   number: messageNumberCodec,
-  /** The oldest message of the stream whose fate the sender still wants to know. */
+  /** The oldest message of the stream for which the sender still wants an acknowledgement. */
   oldest: messageNumberCodec,
   expiresAtMs: t.u48,
   /** The receiver holds this message until each of these has arrived or expired. */
@@ -56,6 +63,7 @@ const LINK_FRAME = t.union({
   /** Names the endpoint's device. A client without a persistent identity has none. */
   hello: { wantsReply: t.flag, device: t.optional(peerIdCodec) },
   content: CONTENT,
+  /** On a link, an acknowledgement is not encrypted again, but names its key. */
   acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
   /** The sender has stored this acknowledgement, so it does not have to be mailed. */
   settled: { stream: streamIdCodec, revision: t.u48 },

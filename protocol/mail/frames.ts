@@ -54,6 +54,7 @@ export const priorityCodec = t.oneOf(...PRIORITIES)
 const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 const namedDevice = t.record({ id: t.sized(t.text, t.u8), name: t.sized(t.text, t.u8) })
 
+/** The frames between a mailbox and its owner. */
 export const MAIL_CODEC = t.union(
   {
     /**
@@ -95,6 +96,7 @@ export type HelloFrame = Extract<MailFrame, { kind: 'hello' }>
 export type DeviceReplacedFrame = Extract<MailFrame, { kind: 'deviceReplaced' }>
 export type EnvelopeFrame = Extract<MailFrame, { kind: 'envelope' }>
 
+/** A MAC made with one of the owner's access keys, or a solved challenge from the edge. */
 const PROOF = t.union(
   {
     access: { day: t.u32, mac: t.bytes(16) },

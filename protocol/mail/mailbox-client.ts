@@ -6,6 +6,8 @@
 // they get no reply. If an acknowledged envelope arrives again, the client acknowledges it again
 // and does not deliver it twice.
 //
+// An envelope is *held* from when it is passed to the host until the host acknowledges it.
+//
 // Invariants
 // 1. An envelope is not delivered again while it is held or remembered as acknowledged.
 // 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged
@@ -41,6 +43,7 @@ export type ReceivedEnvelope = Omit<EnvelopeFrame, 'kind' | 'cursor'>
 /** What the client needs from its socket. client/core/edge/feature-socket.ts implements it. */
 export interface MailboxSocket {
   readonly isAccepted: boolean
+  /** Reports that the mailbox has accepted the connection, and how often it wants a ping. */
   accepted(pingMs: number): void
   passRenewed(pass: string): void
   send(message: Uint8Array): void
@@ -99,7 +102,7 @@ export class MailboxClient {
    * True if an envelope was dropped for lack of room. The mailbox will not resend it on this
    * connection.
    */
-  #hasMissed = false
+  #hasDroppedEnvelope = false
 
   constructor(socket: MailboxSocket, listener: MailboxListener, window = DEFAULT_WINDOW) {
     this.#socket = socket
@@ -109,7 +112,7 @@ export class MailboxClient {
 
   /** Call this for each attempt to connect. Returns the frame to send in the upgrade request. */
   connecting(): HelloFrame {
-    this.#hasMissed = false
+    this.#hasDroppedEnvelope = false
     return { kind: 'hello', version: WIRE_VERSION, ...this.#window, cursor: new Uint8Array() }
   }
 
@@ -168,17 +171,19 @@ export class MailboxClient {
 
     const hasRoom =
       this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
-    if (this.#hasMissed && hasRoom && this.#socket.isAccepted) {
+    if (this.#hasDroppedEnvelope && hasRoom && this.#socket.isAccepted) {
       this.#socket.reconnect()
     }
   }
 
+  /** Handles one frame, and adds an envelope that the host has not seen yet to `fresh`. */
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
     if (frame.kind === 'refusal') {
       // A fatal refusal is repeated in the close code that follows.
       return
     }
 
+    // A connection must begin with `ready`.
     if (!this.#socket.isAccepted) {
       if (frame.kind !== 'ready') {
         return this.#listener.dropped('unexpected')
@@ -218,7 +223,7 @@ export class MailboxClient {
     }
 
     if (!this.#canHold(envelope.length)) {
-      this.#hasMissed = true
+      this.#hasDroppedEnvelope = true
       return this.#listener.dropped('over-window')
     }
 

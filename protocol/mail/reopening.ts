@@ -45,6 +45,7 @@ export class ReopeningMachine<Mailbox>
   implements Machine<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>
 {
   readonly #mailboxes = new Map<Mailbox, Refusals>()
+  /** Until this time, reopening does not make the client forget that its user was refused. */
   #refusalStandsUntilMs = 0
 
   get wakeAtMs(): number | undefined {
@@ -77,6 +78,7 @@ export class ReopeningMachine<Mailbox>
   }
 
   #refused(refusals: Refusals, reason: SocketEnd, nowMs: number): void {
+    // Only the first of a series of refusals starts this wait, so retries cannot prolong it.
     if (refusals.reason === undefined) {
       this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
     }
@@ -102,6 +104,7 @@ export class ReopeningMachine<Mailbox>
         continue
       }
 
+      // The client caches a refusal of its user. We clear it now and then, to ask the edge again.
       if (nowMs >= this.#refusalStandsUntilMs) {
         this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
         effects.push({ kind: 'forgetRefusal' })

@@ -48,6 +48,7 @@ export type UnaddressedInput<Message> =
 export type UnaddressedEffect<Message> =
   | { readonly kind: 'store'; readonly message: Ordered<Message> }
   | { readonly kind: 'erase'; readonly id: string }
+  /** Ask the directory, and answer with `found` or `lookupFailed`. */
   | { readonly kind: 'lookUp'; readonly userId: string }
   /** The message moves to the outbox, in the same commit that erases it here. */
   | { readonly kind: 'addressed'; readonly message: Ordered<Message>; readonly user: FoundUser }
@@ -77,6 +78,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   #effects: UnaddressedEffect<Message>[] = []
   #bytes = 0
   #lastOrder = 0
+  /** When all users are looked up again. It is set for as long as any message waits. */
   #retry: { readonly atMs: number; readonly nextDelayMs: number } | undefined
   #isClosed = false
 
@@ -84,7 +86,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     this.#options = options
 
     for (const message of stored.toSorted((a, b) => a.order - b.order)) {
-      this.#hold(message)
+      this.#insert(message)
       this.#lastOrder = message.order
     }
   }
@@ -146,12 +148,14 @@ export class UnaddressedMachine<Message extends WaitingMessage>
 
     const message = { ...fields, order: ++this.#lastOrder }
     const { messagesMax, bytesMax } = this.#options
-    if (this.#messages.size >= messagesMax || this.#bytes + message.data.length > bytesMax) {
+    const isFull =
+      this.#messages.size >= messagesMax || this.#bytes + message.data.length > bytesMax
+    if (isFull) {
       this.#effects.push({ kind: 'full', message })
       return
     }
 
-    this.#hold(message)
+    this.#insert(message)
     this.#effects.push({ kind: 'store', message })
     this.#lookUp(message.userId)
 
@@ -160,7 +164,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     }
   }
 
-  #hold(message: Ordered<Message>): void {
+  #insert(message: Ordered<Message>): void {
     const ofUser = this.#byUser.get(message.userId) ?? new Set()
     this.#byUser.set(message.userId, ofUser.add(message))
     this.#messages.set(message.id, message)
@@ -188,7 +192,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     }
   }
 
-  #takeAll(userId: string): Ordered<Message>[] {
+  #removeAllFor(userId: string): Ordered<Message>[] {
     const messages = [...(this.#byUser.get(userId) ?? [])]
     for (const { id } of messages) {
       this.#delete(id)
@@ -248,7 +252,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
 
     this.#dropExpired(this.#byUser.get(userId) ?? [], nowMs)
 
-    for (const message of this.#takeAll(userId)) {
+    for (const message of this.#removeAllFor(userId)) {
       this.#effects.push({ kind: 'addressed', message, user })
     }
   }
@@ -259,7 +263,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
       return
     }
 
-    for (const message of this.#takeAll(userId)) {
+    for (const message of this.#removeAllFor(userId)) {
       this.#effects.push({ kind: 'failed', message, failure })
     }
   }

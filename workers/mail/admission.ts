@@ -1,6 +1,9 @@
 // Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must
 // have the mailbox id as its subject. Senders need no pass, because each envelope carries its own
 // proof.
+//
+// Each device of an identity has a *slot* with its own mailbox object. The mailbox in slot 0 also
+// stores the list of devices, which is called the roster.
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
@@ -30,6 +33,7 @@ import * as s from '../core/schema.ts'
 
 /** What an identity's first mailbox knows about its devices. */
 export interface RosterListing {
+  /** The devices by slot, including removed ones. */
   readonly all: readonly ListedDevice[]
   readonly removedAtMs: number | undefined
   /** The ids of the latest envelopes that a device could not decrypt. */
@@ -54,20 +58,26 @@ export interface MailboxStub extends LeaseStub {
   publish(publication: Uint8Array, payer: Payer): Promise<number>
   isOwnerOffline(): Promise<boolean>
   opened(): Promise<boolean>
-  /** Returns undefined if the mailbox does not exist. */
+  /** Hands out prekeys. Returns undefined if the mailbox does not exist. */
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
   listing(): Promise<RosterListing>
+  /** Records envelopes that a device could not decrypt, for their senders to see. */
   noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
   roster(): Promise<DeviceRoster>
   addDevice(request: DeviceRequest, payer: Payer): Promise<Admission>
   /** Returns the slot that the device had, or -1. */
   removeDevice(removal: DeviceRemoval): Promise<number>
+  /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
   prepareForFirstDevice(): Promise<void>
+  /** Passes a frame on to the owner, if it is connected. */
   announce(frame: Uint8Array): Promise<void>
+  /** Closes the owner's socket, and deletes the envelopes and prekeys. */
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
+  /** Vacates the mailbox, once, for the device that enrolled at this time. */
   clearFor(enrolledAtMs: number): Promise<void>
+  /** Records in the roster that `clearFor` has succeeded for this device. */
   markCleared(device: string): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
@@ -147,6 +157,7 @@ export function withDeviceCheck(route: Route): Route {
       return route.handler(c)
     }
 
+    // A request that names no device goes to the first mailbox, so it needs that device's key.
     const named = c.req.query('device')
     const [first] = named === undefined ? await addressedMailbox(c).stub.devices() : []
 

@@ -1,5 +1,7 @@
 // Adds devices to an identity's list, replaces them and removes them. The list is stored in the
 // identity's first mailbox, and the users feature serves it.
+//
+// A device's index in the list is its *slot*, and each slot has its own mailbox object.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
@@ -28,6 +30,7 @@ function mailbox(c: EdgeContext, owner: PeerId, slot = 0) {
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
 
+/** Finds a slot for a device, and cleans up after the device that had the slot before. */
 async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Admission> {
   const payer = await payerOf(c)
   const request = {
@@ -56,6 +59,7 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
     await mailbox(c, owner).markCleared(id)
   }
 
+  // Tell the user's connected devices, so that they can show what has happened.
   if (admission.kind === 'replaced') {
     const frame = encodeAnnouncement(admission.replacement)
     const slots = [...admission.roster.devices.keys()]
@@ -122,7 +126,8 @@ export const devices: DeviceStore = {
       isUser: c.get('userId') !== undefined,
     })
 
-    if (slot >= 0) {
+    const hadSlot = slot >= 0
+    if (hadSlot) {
       await mailbox(c, owner, slot).vacate(reason)
     }
   },

@@ -154,7 +154,10 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   internal: [500, 'the mailbox could not store the envelope; send it again'],
 }
 
-/** Finds the mailbox for a put, provided that its sender knows the current list of devices. */
+/**
+ * Finds the mailbox for a put. Returns a refusal if the sender's list of devices is out of date,
+ * and undefined if the owner has no such device.
+ */
 async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response | undefined> {
   const { listVersion, device } = c.req.query()
   if (listVersion === undefined) {

@@ -51,26 +51,6 @@ import {
 import { registerDevice } from './devices.ts'
 import { tagListing } from './list-version.ts'
 
-/**
- * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
- * were none.
- */
-async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
-  const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
-
-  const parts = (c.req.query('proofOfWork') ?? '').split('.')
-  const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
-  if (challenge === undefined || proofOfWork === undefined) {
-    return { source, challenge: undefined }
-  }
-
-  const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
-  const result = await verifyProofOfWork(keys, proof, PREKEY_PROOF_CONTENT, Date.now())
-  const isValid = typeof result !== 'string'
-
-  return { source, challenge: isValid ? toBase64url(challenge) : undefined }
-}
-
 const DrawnPrekeys = s.object(
   {
     bundle: s.nullable(s.base64url),
@@ -249,8 +229,9 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     unreadable,
   }
 
-  const isRemovalRecent = Date.now() - (removedAtMs ?? 0) < MAIL_ONLY_MS
-  const isMailOnly = isRemovalRecent && c.get('access') !== undefined
+  const isRemovalRecent = removedAtMs !== undefined && Date.now() - removedAtMs < MAIL_ONLY_MS
+  const usesTokens = c.get('access') !== undefined
+  const isMailOnly = isRemovalRecent && usesTokens
 
   // JSON leaves out the flags that are undefined.
   return c.json({
@@ -292,6 +273,9 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
   return c.json({ oneTime: await stub.publish(body, await payerOf(c)) })
 }
 
+/**
+ * Answers with a prekey bundle, and with a challenge that a stranger solves to send its message.
+ */
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const { network, id } = addressedMailbox(c)
   const stub = await deviceMailbox(c)
@@ -303,13 +287,16 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const { hash, ring, random, bits } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
 
+  // `drawn` stays undefined if the mailbox does not exist. Only a one-time prekey is charged for.
   let drawn: PrekeyDrawResult | undefined
   if (isChallengeOnly) {
     drawn = (await stub.opened()) ? {} : undefined
   } else {
     const keys = { hash, ring, mailbox: id, audience }
     const draw = async () => stub.draw(await readPrekeyDraw(c, keys))
-    drawn = await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
+    const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) =>
+      result?.oneTime !== undefined
+    drawn = await paidWrite(c, PREKEY_DRAW_COST, draw, usedOneTimePrekey)
   }
 
   if (drawn === undefined) {
@@ -317,6 +304,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     return refuse(c, 404, 'no-such-mailbox', problem)
   }
 
+  // The challenge gets harder under load. The application's server does no work.
   const nowMs = Date.now()
   const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
   const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
@@ -333,6 +321,26 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   }
 
   return c.json(body)
+}
+
+/**
+ * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
+ * were none.
+ */
+async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
+  const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
+
+  const parts = (c.req.query('proofOfWork') ?? '').split('.')
+  const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
+  if (challenge === undefined || proofOfWork === undefined) {
+    return { source, challenge: undefined }
+  }
+
+  const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
+  const result = await verifyProofOfWork(keys, proof, PREKEY_PROOF_CONTENT, Date.now())
+  const isValid = typeof result !== 'string'
+
+  return { source, challenge: isValid ? toBase64url(challenge) : undefined }
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {

@@ -23,7 +23,7 @@ export const pushRoutes: Routes = {
       200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })),
     },
     errors: { 501: ['push-off'] },
-    handler: publicKey,
+    handler: getPublicKey,
   },
   'PUT /v1/mailboxes/:id/push': {
     ...OWNER_ROUTE,
@@ -44,7 +44,7 @@ export const pushRoutes: Routes = {
     summary: 'Unsubscribe from pushes',
     responses: { 204: { description: 'The device has no subscription' } },
     errors: { 404: ['no-such-mailbox'] },
-    handler: (c) => store(c, null),
+    handler: (c) => storeSubscription(c, null),
   },
 }
 
@@ -57,14 +57,14 @@ function refuseDisabled(c: EdgeContext): Response {
   return refuse(c, 501, 'push-off', problem)
 }
 
-async function publicKey(c: EdgeContext): Promise<Response> {
+async function getPublicKey(c: EdgeContext): Promise<Response> {
   const secret = readSecret(c)
   if (secret === undefined) {
     return refuseDisabled(c)
   }
 
-  const { publicKey: key } = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
-  return c.json({ key })
+  const vapid = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
+  return c.json({ key: vapid.publicKey })
 }
 
 async function subscribe(c: EdgeContext): Promise<Response> {
@@ -84,10 +84,13 @@ async function subscribe(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'malformed', problem)
   }
 
-  return store(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
+  return storeSubscription(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
 }
 
-async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
+async function storeSubscription(
+  c: EdgeContext,
+  subscription: Subscription | null,
+): Promise<Response> {
   const mailbox = await deviceMailbox(c)
   if (mailbox === undefined || !(await mailbox.opened())) {
     return refuseUnknownDevice(c)

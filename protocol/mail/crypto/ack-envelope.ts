@@ -49,5 +49,7 @@ export async function openAcknowledgement(
 
   const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, outside.salt)
   const content = await openBody(bodyKey, envelope, SLOT_OFFSET)
-  return typeof content === 'string' ? undefined : content
+  const isDamaged = content === 'unopened' || content === 'malformed'
+
+  return isDamaged ? undefined : content
 }

@@ -6,6 +6,10 @@
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
 // envelope.
+//
+// A *turn* is a run of messages that one side sends before it gets a reply, and each turn has its
+// own *chain* of keys. A *first* message carries an introduction that starts a session, and is
+// repeated until we reply. Every other message is a *later* one.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -116,7 +120,10 @@ export async function openEnvelope(
 }
 
 // ---- later messages -----------------------------------------------------------------------------
+// The tag has identified the turn. We decrypt the header, advance the ratchet if that turn is new,
+// and then decrypt the body.
 
+/** A turn of the peer that an envelope may belong to. */
 interface Candidate {
   readonly sessionRecord: SessionRecord
   readonly session: Session
@@ -209,6 +216,7 @@ async function nextTurn(
   nowMs: number,
 ): Promise<Session | MailDrop> {
   const { phase, receiving } = session
+  // The peer's next turn can only answer a turn of ours.
   if (phase.kind !== 'sending') {
     return 'unopened'
   }
@@ -225,6 +233,7 @@ async function nextTurn(
     return 'not-a-key'
   }
 
+  // The peer's previous turn is over. We keep the keys of its messages that have not arrived.
   const [last, ...older] = receiving
   const previous = last && (await closeChain(suite.hash, last, header.before, nowMs))
   if (previous === 'too-far') {
@@ -234,6 +243,8 @@ async function nextTurn(
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
+
+  // The peer's claim is capped, or a time in the far future would outrank every later session.
   const claimedCreatedAtMs = Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS))
 
   return {
@@ -292,6 +303,8 @@ async function openWithChain(
 }
 
 // ---- first messages -----------------------------------------------------------------------------
+// A first message has three encrypted parts: the address names the session and the one-time prekey,
+// the introduction names the sender, and the body has the content.
 
 async function openFirst(
   suite: Suite,
@@ -301,17 +314,19 @@ async function openFirst(
   incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
   const { envelope, nowMs } = incoming
-  const { session: id, number } = found.address
+  const { number } = found.address
+  const sessionId = found.address.session
 
   // A sender repeats its introduction until we reply, so the session may already exist.
   for (const sessionRecord of me.sessionRecords) {
-    const session = sessionRecord.sessions.find((known) => equalBytes(known.id, id))
+    const session = sessionRecord.sessions.find((known) => equalBytes(known.id, sessionId))
     if (session !== undefined) {
       return openWithChain(suite, me, { sessionRecord, session, turn: 0, number }, incoming)
     }
   }
 
-  if (isRemembered(prekeys, id)) {
+  // The session began without a one-time prekey, and has been deleted since.
+  if (isRemembered(prekeys, sessionId)) {
     return dropped('replayed')
   }
 
@@ -322,7 +337,10 @@ async function openFirst(
 
   const { from, mailbox, session } = accepted
   const { oneTimeId } = found.address
-  if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) {
+
+  // Without a one-time prekey to erase, only remembering the session prevents a replay.
+  const usesOneTimePrekey = !isZero(oneTimeId)
+  if (!usesOneTimePrekey && !canRememberSender(prekeys, from)) {
     return dropped('too-much-held')
   }
 
@@ -341,7 +359,7 @@ async function openFirst(
 
   return {
     ...opened,
-    prekeys: consumePrekey(prekeys, found.signed, oneTimeId, id, from),
+    prekeys: consumePrekey(prekeys, found.signed, oneTimeId, sessionId, from),
     introduced: true,
   }
 }
@@ -351,6 +369,7 @@ type Address = t.Infer<typeof ADDRESS>
 interface PrekeyMatch {
   readonly signed: SignedPrekey
   readonly signedKey: Uint8Array
+  /** The secret that the envelope encapsulates to the signed prekey. */
   readonly shared: Uint8Array
   readonly address: Address
 }
@@ -362,10 +381,10 @@ interface PrekeyMatch {
 async function findPrekey(
   suite: Suite,
   id: Uint8Array,
-  { signed: all }: Prekeys,
+  prekeys: Prekeys,
   envelope: Uint8Array,
 ): Promise<PrekeyMatch | undefined> {
-  for (const signed of all) {
+  for (const signed of prekeys.signed) {
     const pair = await deriveKeyPair(suite, signed)
     const shared = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
     if (shared === undefined) {
@@ -384,6 +403,7 @@ async function findPrekey(
   return undefined
 }
 
+/** Decrypts and verifies the introduction. Resolves to the new session, or to a reason to drop. */
 async function openIntroduction(
   suite: Suite,
   id: Uint8Array,

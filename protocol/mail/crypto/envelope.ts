@@ -67,7 +67,11 @@ export function contentMax(kind: MessageKind, size: EnvelopeSize): number | unde
 
 /** Returns the smallest size that fits the content. Throws a RangeError if no size does. */
 export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
-  const fits = (size: EnvelopeSize) => (contentMax(kind, size) ?? -1) >= contentBytes
+  const fits = (size: EnvelopeSize) => {
+    const capacity = contentMax(kind, size)
+    return capacity !== undefined && capacity >= contentBytes
+  }
+
   const size = MAIL_ENVELOPE_CLASSES.find(fits)
   if (size !== undefined) {
     return size
@@ -82,10 +86,13 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
  * instead.
  */
 export const HEADER = t.record({
+  /** Encapsulates the turn's secret to the recipient's latest ratchet key. */
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
+  /** When the sender created its session record. */
   createdAtMs: t.u48,
   number: t.u32,
+  /** The number of messages in the sender's previous turn. */
   before: t.u32,
 })
 
@@ -104,12 +111,14 @@ export const ADDRESS = t.record({
 export const INITIAL_MESSAGE = t.record({
   publicKey: t.bytes(SIZES.signaturePublicKey),
   signature: t.bytes(SIZES.signature),
+  /** When the introduction was signed, in hours since 1970. */
   hour: t.u32,
   createdAtMs: t.u48,
   mailbox: t.bytes(MAILBOX_BYTES),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
 })
 
+/** The fields of an envelope that are not encrypted. The tag lets the recipient find the key. */
 export interface Outside {
   readonly salt: Uint8Array
   readonly tag: Uint8Array
@@ -172,6 +181,7 @@ export async function sealBody(
   return concat([before, await key.seal(nonce, before, padded)])
 }
 
+/** Decrypts the content that begins at `offset`, and removes its padding, which must be zeros. */
 export async function openBody(
   { key, nonce }: SealingKey,
   envelope: Uint8Array,

@@ -89,6 +89,9 @@ export function introductionPsk({ hash }: Suite, secret: Uint8Array): Promise<Ui
   return expand(hash, secret, INTRODUCTION_PSK, [])
 }
 
+/**
+ * Derives the key that encrypts the introduction. It depends on both of the recipient's prekeys.
+ */
 export function introductionBox(
   suite: Suite,
   shared: Uint8Array,
@@ -98,6 +101,7 @@ export function introductionBox(
   return schedule(suite, shared, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }
 
+/** Begins a session from the peer's prekeys. `createdAtMs` is that of our session record. */
 export async function initiateSession(
   suite: Suite,
   { identity, mailbox }: Sender,
@@ -106,7 +110,7 @@ export async function initiateSession(
   nowMs: number,
 ): Promise<Session> {
   const prekey = bundle.oneTime?.publicKey ?? bundle.signedPrekey
-  const { ciphertext, sharedSecret: secret } = await encapsulateTo(suite, prekey)
+  const { ciphertext, sharedSecret } = await encapsulateTo(suite, prekey)
   const to: Addressed = {
     recipient: bundle.owner,
     signedPrekey: bundle.signedPrekey,
@@ -115,6 +119,7 @@ export async function initiateSession(
     ciphertext,
   }
 
+  // The peer will encapsulate its reply to this key, so the signature covers it too.
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
   const unsigned = { hour: toHour(nowMs), createdAtMs, mailbox, ratchetKey }
@@ -125,7 +130,7 @@ export async function initiateSession(
     signedPrekey: to.signedPrekey,
     oneTimeId: to.oneTimeId,
     ciphertext,
-    psk: await introductionPsk(suite, secret),
+    psk: await introductionPsk(suite, sharedSecret),
     initialMessage: t.encode(INITIAL_MESSAGE, {
       ...unsigned,
       publicKey: identity.key.publicKey,
@@ -134,8 +139,8 @@ export async function initiateSession(
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
 
-  const { root, chain } = await firstTurn(suite.hash, secret, transcript)
-  secret.fill(0)
+  const { root, chain } = await firstTurn(suite.hash, sharedSecret, transcript)
+  sharedSecret.fill(0)
 
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
@@ -150,6 +155,7 @@ export async function initiateSession(
       before: 0,
       headerKeys: undefined,
       introduction,
+      // The first turn has no header, so this field is never sent.
       ciphertext: new Uint8Array(SIZES.kemCiphertext),
       ratchetKey,
       seed,
@@ -205,6 +211,7 @@ export async function acceptSession(
     return 'signature'
   }
 
+  // Our reply will encapsulate to this key, so an invalid one must be rejected now.
   if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) {
     return 'not-a-key'
   }

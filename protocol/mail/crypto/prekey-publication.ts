@@ -25,10 +25,12 @@ export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_B
 const TERMS = {
   /** The number of one-time prekeys that the signature covers. */
   count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),
+  /** When the signed prekey was made and when it expires, in hours since 1970. */
   madeHour: t.u32,
   endHour: t.u32,
   /** The signed prekey. */
   publicKey: t.bytes(SIZES.kemPublicKey),
+  /** The root of the Merkle tree over the one-time prekeys. */
   root: t.bytes(SIZES.hash),
 }
 const HEAD = t.record({
@@ -43,6 +45,7 @@ const ONE_TIME = t.record({
   index: t.u8,
   id: t.bytes(ID_BYTES),
   publicKey: t.bytes(SIZES.kemPublicKey),
+  /** The Merkle path from this prekey to the signed root. */
   path: t.bytes(PATH_BYTES),
 })
 
@@ -111,7 +114,9 @@ async function checkHead(
     return 'too-early'
   }
 
-  if (endMs <= nowMs || endMs <= madeMs || endMs - madeMs > MAIL_PREKEY_MS) {
+  const lifetimeMs = endMs - madeMs
+  const hasInvalidLifetime = lifetimeMs <= 0 || lifetimeMs > MAIL_PREKEY_MS
+  if (endMs <= nowMs || hasInvalidLifetime) {
     return 'expired'
   }
 
@@ -169,6 +174,7 @@ export interface Bundle {
   readonly oneTime: { readonly id: Uint8Array; readonly publicKey: Uint8Array } | undefined
 }
 
+/** Verifies a bundle that the edge has handed out for `owner`. */
 export async function readBundle(
   suite: Suite,
   bytes: Uint8Array,
@@ -179,7 +185,8 @@ export async function readBundle(
   const head = readHead(bytes.slice(0, HEAD_BYTES))
   const oneTime = hasOneTime ? readOneTime(bytes.slice(HEAD_BYTES)) : undefined
 
-  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES)) {
+  const hasValidLength = hasOneTime || bytes.length === HEAD_BYTES
+  if (head === undefined || !hasValidLength) {
     return dropped('malformed')
   }
 

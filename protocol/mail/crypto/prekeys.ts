@@ -107,9 +107,10 @@ export async function replenish(
   return publish(suite, owner, retained, count)
 }
 
+/** Generates `count` one-time prekeys, and signs them together with the newest signed prekey. */
 async function publish(
   suite: Suite,
-  { key, id: owner }: Identity,
+  owner: Identity,
   retained: Prekeys,
   count: number,
 ): Promise<Published> {
@@ -138,7 +139,7 @@ async function publish(
   )
   const tree = await buildTree(suite.hash, leaves)
   const covered = coveredHead({ ...signed, count, publicKey, root: tree.root })
-  const signature = await key.sign(SIGN_PREKEYS, signedHead(owner, covered))
+  const signature = await owner.key.sign(SIGN_PREKEYS, signedHead(owner.id, covered))
 
   const parts = generated.map((prekey, index) =>
     writeOneTime({ ...prekey, index, path: tree.path(index) }),
@@ -149,7 +150,7 @@ async function publish(
   ]
 
   return {
-    publication: concat([covered, key.publicKey, signature, ...parts]),
+    publication: concat([covered, owner.key.publicKey, signature, ...parts]),
     prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX) },
   }
 }
@@ -187,6 +188,7 @@ export function findOneTime({ oneTime }: Prekeys, id: Uint8Array): OneTimePrekey
   return oneTime.find((prekey) => equalBytes(prekey.id, id))
 }
 
+/** Returns true if this session has begun before, without a one-time prekey. */
 export function isRemembered({ remembered }: Prekeys, session: Uint8Array): boolean {
   const prefix = session.subarray(0, SESSION_PREFIX_BYTES)
   return remembered.some((entry) =>
@@ -222,7 +224,8 @@ export function consumePrekey(
   sessionId: Uint8Array,
   sender: Uint8Array,
 ): Prekeys {
-  if (!isZero(oneTimeId)) {
+  const usedOneTimePrekey = !isZero(oneTimeId)
+  if (usedOneTimePrekey) {
     return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
   }
 

@@ -7,6 +7,9 @@
 //
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope,
 // which the mailbox recognises by its id.
+//
+// A *put* is a request to store an envelope. A sender with an access key is a *contact*, and any
+// other is a *stranger*.
 
 import { checkChallenge } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
@@ -60,17 +63,17 @@ export async function checkAccess(
   hash: Hash,
   keys: readonly Uint8Array[],
   mailbox: Uint8Array,
-  { day, mac: received }: { readonly day: number; readonly mac: Uint8Array },
+  proof: { readonly day: number; readonly mac: Uint8Array },
   digest: Uint8Array,
   nowMs: number,
 ): Promise<boolean> {
-  if (!isDayNear(day, nowMs)) {
+  if (!isDayNear(proof.day, nowMs)) {
     return false
   }
 
   let matches = false
   for (const key of keys) {
-    const same = equalMacs(await accessMac(hash, key, mailbox, day, digest), received)
+    const same = equalMacs(await accessMac(hash, key, mailbox, proof.day, digest), proof.mac)
     matches = same || matches
   }
 
@@ -114,6 +117,7 @@ export async function senderSource(
 
 export interface ProofContext {
   readonly hash: Hash
+  /** The keys with which the edge authenticates its challenges. */
   readonly ring: KeyRing
   readonly mailbox: Uint8Array
   /** The hash of the edge's origin and the network, as for `mailResource`. */
@@ -166,19 +170,20 @@ export async function verifyProof(
 
 export async function verifyProofOfWork(
   { hash, ring, mailbox, audience }: ProofContext,
-  { challenge: bytes, proofOfWork }: Extract<Proof, { kind: 'proofOfWork' }>,
+  proof: Extract<Proof, { kind: 'proofOfWork' }>,
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<Proven | MailRefusal> {
   const resource = await mailResource(hash, audience, mailbox)
-  const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.mail, resource }, nowMs)
+  const terms = { scope: SCOPE.mail, resource }
+  const challenge = await checkChallenge(hash, ring, proof.challenge, terms, nowMs)
   if (typeof challenge === 'string') {
     return challenge === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'
   }
 
   const digest = await envelopeHash(hash, envelope)
   const binding = await proofOfWorkBinding(hash, resource, digest)
-  if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) {
+  if (!(await isValidProofOfWork(hash, challenge, binding, proof.proofOfWork))) {
     return 'bad-proof-of-work'
   }
 

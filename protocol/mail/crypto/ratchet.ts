@@ -18,6 +18,7 @@ import {
 import { expand, u32 } from './layout.ts'
 import type { HeaderKeys, ReceivingChain, SendingPhase, Session } from './session.ts'
 
+/** Derives the root key and the chain key of turn 0 from the session's secret. */
 export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint8Array) {
   return {
     root: await expand(hash, secret, FIRST_ROOT, [transcript]),
@@ -65,6 +66,7 @@ export async function deriveHeaderKeys(
   }
 }
 
+/** Computes the tag by which the recipient recognises an envelope's turn. */
 export async function computeTag(
   hash: Hash,
   tags: Uint8Array,
@@ -85,8 +87,8 @@ export interface SendingStep {
 export async function nextSendingKey(suite: Suite, session: Session): Promise<SendingStep> {
   const begun = await beginTurn(suite, session)
   const phase = begun.phase as SendingPhase
-  const { messageKey, chain } = await step(suite.hash, phase.key)
-  const sending = { ...phase, key: chain, next: phase.next + 1 }
+  const { messageKey, nextKey } = await stepChain(suite.hash, phase.key)
+  const sending = { ...phase, key: nextKey, next: phase.next + 1 }
 
   return { session: { ...begun, phase: sending }, sending, messageKey, number: phase.next }
 }
@@ -127,10 +129,11 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   return { ...session, turn, root: secrets.root, phase: sending }
 }
 
-async function step(hash: Hash, key: Uint8Array) {
+/** Derives a message key, and the chain key that replaces `key`. */
+async function stepChain(hash: Hash, key: Uint8Array) {
   return {
     messageKey: await expand(hash, key, CHAIN_MESSAGE, []),
-    chain: await expand(hash, key, CHAIN_STEP, []),
+    nextKey: await expand(hash, key, CHAIN_STEP, []),
   }
 }
 
@@ -154,9 +157,9 @@ async function advanceTo(
   }
 
   for (; key !== undefined && next < number; next++) {
-    const { messageKey, chain: after } = await step(hash, key)
+    const { messageKey, nextKey } = await stepChain(hash, key)
     skipped.push({ number: next, key: messageKey, untilMs: nowMs + MAIL_LATE_MS })
-    key = after
+    key = nextKey
   }
 
   return { ...chain, key, next, skipped }
@@ -199,6 +202,7 @@ export async function receivingKey(
   number: number,
   nowMs: number,
 ): Promise<ReceivingStep | 'replayed' | 'too-far' | 'unopened'> {
+  // A message that we have skipped earlier still has its key, which works only once.
   const late = chain.skipped.find((entry) => entry.number === number && entry.untilMs > nowMs)
   if (late !== undefined) {
     const skipped = chain.skipped.filter((entry) => entry !== late)
@@ -209,6 +213,7 @@ export async function receivingKey(
     return 'replayed'
   }
 
+  // The turn has ended, and had no message with this number.
   if (chain.key === undefined) {
     return 'unopened'
   }
@@ -222,6 +227,6 @@ export async function receivingKey(
     return 'unopened'
   }
 
-  const { messageKey, chain: after } = await step(hash, reached.key)
-  return { chain: { ...reached, key: after, next: number + 1 }, messageKey }
+  const { messageKey, nextKey } = await stepChain(hash, reached.key)
+  return { chain: { ...reached, key: nextKey, next: number + 1 }, messageKey }
 }

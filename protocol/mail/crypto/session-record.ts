@@ -1,5 +1,9 @@
 // Maintains the session record for one peer, and encrypts messages to that peer. Commit the updated
 // record before sending an envelope.
+//
+// A record holds several sessions, because both sides may begin one at the same time, or lose their
+// state. A session is *verified* if its other side is known to be the device that owns the mailbox.
+// A *strict* record sends only in verified sessions.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -66,12 +70,11 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
  */
 export function sessionToSendOn(record: SessionRecord, nowMs: number): Session | undefined {
   const sessions = record.sessions.filter(({ isVerified }) => isVerified || !record.isStrict)
-  const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
-  const received = sessions.filter(
-    ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
-  )
-  if (received.length > 0) {
-    return received.reduce((smallest, session) =>
+  const answered = sessions.filter(hasPeerWritten)
+  const newestAtMs = Math.max(...answered.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
+  const ofNewestRecord = answered.filter(({ peerCreatedAtMs }) => peerCreatedAtMs === newestAtMs)
+  if (ofNewestRecord.length > 0) {
+    return ofNewestRecord.reduce((smallest, session) =>
       isLess(session.id, smallest.id) ? session : smallest,
     )
   }
@@ -81,6 +84,12 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
   )
 }
 
+/** We learn the creation time of the peer's record from its first message in a session. */
+function hasPeerWritten({ peerCreatedAtMs }: Session): boolean {
+  return peerCreatedAtMs > 0
+}
+
+/** Compares two ids of the same length in lexicographic order. */
 function isLess(one: Uint8Array, other: Uint8Array): boolean {
   const firstDifference = one.findIndex((byte, index) => byte !== other[index])
   return firstDifference >= 0 && (one[firstDifference] ?? 0) < (other[firstDifference] ?? 0)
@@ -115,6 +124,7 @@ export async function withProof(
     return record
   }
 
+  // The session that has just received the message comes first.
   const [used, ...others] = record.sessions as [Session, ...Session[]]
   for (const { id, isVerified } of others) {
     if (isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id))) {
@@ -145,8 +155,13 @@ const UNANSWERED_MAX = 32
 
 /** Returns true if the peer is still introducing itself, or has had no answer for a long turn. */
 export function awaitsAnswer({ sessions: [session] }: SessionRecord): boolean {
-  const received = session?.receiving[0]?.next ?? 0
-  return session?.phase.kind === 'receiving' && (session.turn === 0 || received >= UNANSWERED_MAX)
+  if (session?.phase.kind !== 'receiving') {
+    return false
+  }
+
+  const isPeerIntroducing = session.turn === 0
+  const unanswered = session.receiving[0]?.next ?? 0
+  return isPeerIntroducing || unanswered >= UNANSWERED_MAX
 }
 
 /**
@@ -233,7 +248,11 @@ export async function seal(
  */
 function withoutExpiredIntroduction(session: Session, nowMs: number): Session {
   const { phase } = session
-  if (phase.kind !== 'sending' || nowMs < (phase.introduction?.untilMs ?? Infinity)) {
+  if (
+    phase.kind !== 'sending' ||
+    phase.introduction === undefined ||
+    nowMs < phase.introduction.untilMs
+  ) {
     return session
   }
 
@@ -262,6 +281,7 @@ function beginSession(
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
 }
 
+/** Encrypts a message together with our introduction, for a peer that has not replied yet. */
 async function sealFirst(
   suite: Suite,
   recipient: Uint8Array,
@@ -292,6 +312,7 @@ async function sealFirst(
   return sealBody(bodyKey, withIntroduction, content, size)
 }
 
+/** Encrypts a message together with the header that advances the peer's ratchet. */
 async function sealLater(
   suite: Suite,
   createdAtMs: number,
@@ -358,6 +379,7 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
   return { ...sessionRecord, sessions }
 }
 
+/** The chain of an earlier turn is needed only while it has keys for late messages. */
 function hasOnlyNeededChains({ receiving }: Session): boolean {
   return receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
 }

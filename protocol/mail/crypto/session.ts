@@ -69,6 +69,7 @@ const INTRODUCTION = t.record({
   psk: key,
   /** The encoded `InitialMessage`, before encryption. */
   initialMessage: copied(INTRODUCTION_BYTES),
+  /** After this time, the introduction is no longer sent, and a new session is needed. */
   untilMs: t.u48,
 })
 export type Introduction = t.Infer<typeof INTRODUCTION>
@@ -120,6 +121,7 @@ const SESSION = t.record({
   peerCreatedAtMs: t.u48,
   /** The number of the latest turn, whether it is ours or the peer's. */
   turn: t.u32,
+  /** The root key, from which the next turn derives its secrets. */
   root: key,
   phase: PHASE,
   /** The peer's turns, newest first. Only the newest can still be open. */

@@ -36,11 +36,16 @@ export class ReadPosition {
     this.queues = queues
   }
 
+  /** Returns true if this envelope has been read. */
   has({ priority, seq }: { readonly priority: Priority; readonly seq: number }): boolean {
     return seq <= this.queues[priority].seq
   }
 
-  /** Returns the next envelope to deliver, or undefined if all have been read. */
+  /**
+   * Returns the next envelope to deliver, or undefined if all have been read. `first` finds the
+   * first envelope of a priority after a sequence number. Of the priorities that have one, the
+   * least served wins, and on a tie the most urgent.
+   */
   next<T>(first: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
     let lowestLead = Number.POSITIVE_INFINITY
@@ -66,6 +71,7 @@ export class ReadPosition {
    * has no envelopes.
    */
   read({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
+    // Leads are relative, so we measure them from the priority that is being served.
     const level = this.queues[priority].lead
     for (const queue of Object.values(this.queues)) {
       queue.lead = Math.max(0, queue.lead - level)

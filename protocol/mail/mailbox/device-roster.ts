@@ -1,8 +1,8 @@
 // Decides which devices of an identity have a mailbox. Decision 12 explains the design.
 //
-// A device can lose its slot in two ways. It is *replaced* when a new device needs the slot, and
-// may enrol again like any new device. It is *removed* by the user, and is refused until the user
-// logs in there again.
+// An identity has a few *slots*, each with one mailbox. A device can lose its slot in two ways. It
+// is *replaced* when a new device needs the slot, and may enrol again like any new device. It is
+// *removed* by the user, and is refused until the user logs in there again.
 //
 // Invariants
 // 1. A device that is online is never replaced.
@@ -21,8 +21,8 @@ export const REPLACEMENTS_MAX = 16
 const SEEN_PRECISION_MS = HOUR_MS
 
 /**
- * For how long a regular device is expected back. Without this allowance, a few private windows
- * would displace a phone that was used yesterday.
+ * For how long a regular device (one that has come back after its first day) is expected back.
+ * Without this allowance, a few private windows would displace a phone that was used yesterday.
  */
 const REGULAR_ALLOWANCE_MS = 30 * DAY_MS
 
@@ -93,6 +93,7 @@ export function admitDevice(
   const { devices, replacements } = roster
   const { id, name, loggedInAtMs, issuedAtMs, offlineIds } = request
 
+  // A device that has a slot keeps it. We only update when it was last seen.
   const known = devices.find((device) => device.id === id && !device.isRemoved)
   if (known !== undefined) {
     const slot = devices.indexOf(known)
@@ -104,10 +105,12 @@ export function admitDevice(
     return { kind: 'known', slot, roster: isCurrent ? roster : withDevice(roster, slot, seen) }
   }
 
+  // A user's new device needs a fresh token, so that a removed one cannot enrol under another id.
   if (issuedAtMs !== undefined && !isFresh(issuedAtMs, nowMs, roster.tokensFromMs)) {
     return { kind: 'refused', reason: 'token-stale' }
   }
 
+  // A device that comes back after it was replaced is evidently not a private window.
   const isRegular = replacements.some(({ device }) => device.id === id)
   const newcomer = { id, name, loggedInAtMs, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
 
@@ -143,6 +146,7 @@ export function admitDevice(
   return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
 }
 
+/** Returns the roster's `unclearedIds` without this device. */
 export function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string): string[] {
   return unclearedIds.filter((unclearedId) => unclearedId !== id)
 }

@@ -70,13 +70,13 @@ export interface DeviceList {
   readonly unreadable?: readonly string[]
 }
 
-type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
+type DeviceActivity = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
 
 /**
  * Returns the devices that should receive mail, which leaves out those whose prekeys have expired.
  * The most recently seen device is always included.
  */
-export function activeDevices(all: readonly Seen[]): string[] {
+export function activeDevices(all: readonly DeviceActivity[]): string[] {
   const devices = all.filter(({ isRemoved }) => !isRemoved)
   const latestMs = Math.max(...devices.map(({ seenAtMs }) => seenAtMs))
   return devices.filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_PREKEY_MS).map(({ id }) => id)

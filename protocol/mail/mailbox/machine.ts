@@ -1,6 +1,10 @@
 // Decides which envelopes a mailbox stores, when it pushes them to the owner, and when it deletes
 // them.
 //
+// A *put* is a sender's request to store an envelope. An envelope's *head* is its metadata, which
+// stays in memory. A *cursor* is a read position that the owner can pass back. It names the
+// machine's *incarnation*, a random number that changes with each restart.
+//
 // Invariants
 // 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been
 //    acknowledged or has expired.
@@ -21,13 +25,14 @@ import * as t from '../../core/base/codec.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
-import { HOUR_MS, MIB } from '../../core/base/units.ts'
+import { MIB, NEVER } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 import { MAIL_SKIPPED_MAX } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
 import { CURSOR, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
+import { mailboxGauges } from './gauges.ts'
 import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
 import { OwnerConnection } from './owner-connection.ts'
 import { allowedTtlMs, checkSizes, computeExpiry, RateLimits, refused } from './put-limits.ts'
@@ -82,9 +87,11 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #deleted = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
   /** Expired envelopes that are still in the store. */
   readonly #expired = new Map<string, EnvelopeHead>()
+  /** The envelopes that have been counted as delivered, so that a repeat is not counted again. */
   readonly #delivered = new WeakSet<EnvelopeHead>()
+  /** The highest sequence number in the store when this machine started (see invariant 3). */
   readonly #seqAtStart: number
-  #seq = 0
+  #lastSeq = 0
   #owner: OwnerConnection | undefined
   /**
    * Set after a storage failure. Until this time, no envelopes are pushed and no expired ones are
@@ -113,10 +120,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     for (const head of store.heads()) {
       this.#heads.add(head)
-      this.#seq = head.seq
+      this.#lastSeq = head.seq
     }
 
-    this.#seqAtStart = this.#seq
+    this.#seqAtStart = this.#lastSeq
     this.#counts = { ...store.counts() }
   }
 
@@ -130,7 +137,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       atMs = Math.min(atMs, expiresAtMs)
     }
 
-    return atMs === Number.POSITIVE_INFINITY ? undefined : atMs
+    return atMs === NEVER ? undefined : atMs
   }
 
   receive(input: MailboxInput, nowMs: number): readonly MailboxEffect[] {
@@ -169,7 +176,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         break
 
       case 'wake':
-        this.#sweep(nowMs)
+        this.#deleteExpired(nowMs)
         this.#push(nowMs)
         break
     }
@@ -194,27 +201,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * which reveals nothing about an owner.
    */
   gauges(nowMs: number): Metrics {
-    const gauges: Metrics = { ...this.#counts, bytes: this.stats(nowMs).bytes }
-    for (const priority of PRIORITIES) {
-      const depth = this.#heads.count(priority)
-      const deleted =
-        (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
-      addMetric(gauges, `depth ${priority}`, depth)
-      addMetric(gauges, `accepted ${priority}`, depth + deleted)
-    }
-
-    for (const { priority } of this.#expired.values()) {
-      addMetric(gauges, `accepted ${priority}`)
-    }
-
-    const oldestAtMs = Math.min(
-      ...PRIORITIES.map((priority) => this.#heads.first(priority, 0)?.storedAtMs ?? Infinity),
-    )
-    if (oldestAtMs !== Infinity) {
-      addMetric(gauges, `oldestHour ${Math.floor(oldestAtMs / HOUR_MS)}`)
-    }
-
-    return gauges
+    this.#hideExpired(nowMs)
+    return mailboxGauges(this.#counts, this.#heads, this.#expired.values())
   }
 
   /** The host calls this for puts with invalid proofs, which never reach the machine. */
@@ -240,8 +228,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     const envelopes: StoredEnvelope[] = []
     let bytes = 0
 
-    let head = this.#next(position)
+    let head = this.#nextToDeliver(position)
     while (head !== undefined && envelopes.length < envelopesMax) {
+      // A page always has at least one envelope, however large.
       if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) {
         break
       }
@@ -256,11 +245,12 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         position.read(head)
       }
 
-      head = this.#next(position)
+      head = this.#nextToDeliver(position)
     }
 
+    // Count only now, because the store may have thrown halfway through the page.
     for (const delivered of read) {
-      this.#noteDelivered(delivered)
+      this.#countDelivery(delivered)
     }
 
     return { envelopes, cursor: this.#encodeCursor(position), more: head !== undefined }
@@ -284,6 +274,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#push(nowMs, put)
   }
 
+  /** Confirms a repeated put, if its envelope is stored or was recently deleted. */
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
     const head = this.#heads.get(id) ?? this.#expired.get(key)
@@ -292,10 +283,11 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
 
+  /** Stores a new envelope, if the quotas and the rate limits allow it. */
   #insert(put: Put, nowMs: number): PutOutcome {
     const { sender, source, priority, envelope } = put
     const head: EnvelopeHead = {
-      seq: this.#seq + 1,
+      seq: this.#lastSeq + 1,
       id: put.id.slice(), // A view would keep the whole request in memory.
       priority,
       sender,
@@ -323,7 +315,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     this.#rateLimits.commit(charge, nowMs)
     this.#heads.add(head)
-    this.#seq = head.seq
+    this.#lastSeq = head.seq
 
     return { ok: true, known: false, expiresAtMs: head.expiresAtMs }
   }
@@ -340,7 +332,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       return new ReadPosition()
     }
 
-    const isPastEnd = Object.values(cursor.position.queues).some(({ seq }) => seq > this.#seq)
+    // We never issued a cursor beyond the last envelope, and following it would skip new ones.
+    const isPastEnd = Object.values(cursor.position.queues).some(({ seq }) => seq > this.#lastSeq)
     return isPastEnd ? new ReadPosition() : cursor.position
   }
 
@@ -352,6 +345,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#owner = owner
     this.#hasPositionMoved = true
 
+    // Envelopes before the read position were delivered on an earlier connection.
     for (const head of this.#heads) {
       if (owner.position.has(head)) {
         this.#delivered.add(head)
@@ -372,20 +366,22 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     while (true) {
-      const head = this.#next(owner.position)
+      const head = this.#nextToDeliver(owner.position)
       if (head === undefined || this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) {
         return
       }
 
-      const isFresh = fresh !== undefined && head.seq === this.#seq
-      const stored = isFresh ? { ...head, envelope: fresh.envelope } : this.#read(head, nowMs)
+      const isFresh = fresh !== undefined && head.seq === this.#lastSeq
+      const stored = isFresh ? { ...head, envelope: fresh.envelope } : this.#load(head, nowMs)
+
+      // Either the envelope has left the index, or delivery is paused and the loop ends above.
       if (stored === undefined) {
         continue
       }
 
       owner.pushed(head)
       this.#hasPositionMoved = true
-      this.#noteDelivered(head)
+      this.#countDelivery(head)
       this.#effects.push({ kind: 'push', stored, cursor: this.#encodeCursor(owner.position) })
     }
   }
@@ -394,7 +390,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and
    * a missing envelope is removed from the index.
    */
-  #read(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
+  #load(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
     try {
       const envelope = this.#store.envelope(head)
       if (envelope !== undefined) {
@@ -416,7 +412,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
-  #next(position: ReadPosition): EnvelopeHead | undefined {
+  #nextToDeliver(position: ReadPosition): EnvelopeHead | undefined {
     const unread = (priority: Priority) =>
       this.#heads.first(priority, position.queues[priority].seq)
     const oldestSeq = Math.min(...PRIORITIES.map((priority) => unread(priority)?.seq ?? Infinity))
@@ -427,7 +423,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     })
   }
 
-  #noteDelivered(head: EnvelopeHead): void {
+  #countDelivery(head: EnvelopeHead): void {
     if (this.#delivered.has(head)) {
       return
     }
@@ -437,10 +433,12 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   // ---- deleting ---------------------------------------------------------------------------------
+  // An acknowledged envelope is deleted at once. An expired one leaves the index at once, and the
+  // store at the next alarm.
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
     const deleted = new Set(ids.flatMap((id) => this.#heads.get(id) ?? []))
-    if (this.#remove([...deleted], 'acknowledged', nowMs)) {
+    if (this.#deleteFromStore([...deleted], 'acknowledged', nowMs)) {
       for (const head of deleted) {
         this.#forget(head)
       }
@@ -466,18 +464,18 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
   }
 
-  #sweep(nowMs: number): void {
+  #deleteExpired(nowMs: number): void {
     if (this.#retryAtMs !== undefined) {
       return
     }
 
-    if (this.#remove([...this.#expired.values()], 'expired', nowMs)) {
+    if (this.#deleteFromStore([...this.#expired.values()], 'expired', nowMs)) {
       this.#expired.clear()
     }
   }
 
   /** Deletes envelopes from the store, and counts them. Returns false if the store fails. */
-  #remove(
+  #deleteFromStore(
     heads: readonly EnvelopeHead[],
     cause: 'acknowledged' | 'expired',
     nowMs: number,

@@ -19,6 +19,7 @@ const CONNECTION_STATE = t.record({
 export class OwnerConnection {
   readonly position: ReadPosition
   readonly #window: Window
+  /** The number and total size of the envelopes in flight. */
   #envelopes = 0
   #bytes = 0
 
@@ -74,6 +75,7 @@ export class OwnerConnection {
     this.#bytes += head.bytes
   }
 
+  /** Frees the window's space for a deleted envelope, if it had been pushed. */
   forget(head: EnvelopeHead): void {
     if (!this.position.has(head)) {
       return

@@ -56,11 +56,13 @@ export class PrekeyDispenser {
     const head = this.#store.prekeyHead()
     const draws = this.#store.draws()
 
+    // This network address has had its allowance.
     const drawsBySource = draws.filter((draw) => source !== undefined && draw.source === source)
     if (drawsBySource.length >= MAILBOX_SOURCE_DRAWS_MAX) {
       return { head }
     }
 
+    // Once the free draws are gone, each needs a proof of work for a challenge not used before.
     const hasNewProof =
       challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
     if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS) {
@@ -72,6 +74,7 @@ export class PrekeyDispenser {
       return { head }
     }
 
+    // The token is only spent if there was a prekey to hand out.
     const drawn = this.#store.drawOneTime(request)
     if (drawn !== undefined) {
       this.#paidUntilMs = token.paidUntilMs

@@ -1,6 +1,9 @@
 // The limits that decide whether a mailbox accepts a put: valid sizes, lifetimes, rate limits and
 // storage space. Stored envelopes are never evicted to make room, because their senders have
 // received a confirmation.
+//
+// A *put* is a request to store one envelope. A *stranger* is a sender without the owner's access
+// key, and its *source* is a number that stands for its network address.
 
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { FULL, take } from '../../core/base/token-bucket.ts'
@@ -69,7 +72,10 @@ export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
   return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
 }
 
-/** The token buckets of one kind of sender or of one source address (token-bucket.ts). */
+/**
+ * The token buckets of one kind of sender or of one source address. Each is stored as the time at
+ * which it will be full again (token-bucket.ts).
+ */
 interface Buckets {
   readonly envelopes: number
   readonly bytes: number
@@ -95,6 +101,8 @@ export class RateLimits {
     const rates = this.#rates[sender]
     const charge: Charge = new Map()
 
+    // The put must fit the limit for its kind of sender, and that of its address. An address has
+    // only a share of the rate, which we model by making each of its puts cost more.
     const payers = source === undefined ? [sender] : [source, sender]
     for (const payer of payers) {
       const paid = this.#buckets.get(payer) ?? { envelopes: FULL, bytes: FULL }
@@ -126,7 +134,7 @@ export class RateLimits {
   }
 }
 
-type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
+type QuotaFields = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
 
 const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
@@ -148,7 +156,7 @@ interface Quota {
  * urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space
  * reserved for urgent messages.
  */
-function listQuotas({ priority, sender, source, bytes }: Measured): Quota[] {
+function listQuotas({ priority, sender, source, bytes }: QuotaFields): Quota[] {
   const priorities =
     sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
   const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
@@ -183,7 +191,7 @@ export class Usage {
    * Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in
    * the smallest mailbox.
    */
-  hasRoomFor(head: Measured, { envelopesMax, bytesMax }: MailboxConfig): boolean {
+  hasRoomFor(head: QuotaFields, { envelopesMax, bytesMax }: MailboxConfig): boolean {
     return listQuotas(head).every(({ group, share }) => {
       const used = this.#groups.get(group)
       if (used === undefined) {
@@ -197,7 +205,7 @@ export class Usage {
   }
 
   /** Adds the envelope if `by` is 1, and removes it if `by` is -1. */
-  change(head: Measured, by: 1 | -1): void {
+  change(head: QuotaFields, by: 1 | -1): void {
     for (const { group } of listQuotas(head)) {
       const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
       if (envelopes + by === 0) {

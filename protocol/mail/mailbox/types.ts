@@ -1,4 +1,7 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
+//
+// A *put* is a sender's request to store an envelope, and a *draw* is its request for a one-time
+// prekey. The *owner* is the device whose mail the mailbox holds.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
@@ -89,6 +92,7 @@ export interface OwnerStore {
 export interface AccessRules {
   /** The access keys that identify contacts. Each is `ACCESS_KEY_BYTES` long. */
   readonly keys: readonly Uint8Array[]
+  /** Whether senders without an access key may write, with a proof of work. */
   readonly strangers: boolean
 }
 
@@ -138,6 +142,7 @@ export type MailboxInput =
    * last `save` effect.
    */
   | { readonly kind: 'resumed'; readonly state: Uint8Array }
+  /** The owner has stored these envelopes, so they can be deleted. */
   | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
   | { readonly kind: 'ownerLeft' }
   | { readonly kind: 'wake' }
@@ -166,6 +171,7 @@ export type MailboxEffect =
 export interface Page {
   readonly envelopes: readonly StoredEnvelope[]
   readonly cursor: Uint8Array
+  /** True if further envelopes follow the cursor. */
   readonly more: boolean
 }
 
@@ -178,6 +184,7 @@ export interface PrekeyDraw {
 }
 
 export interface PrekeyDrawResult {
+  /** The signed part of the publication. It is missing if the owner has published nothing. */
   readonly head?: Uint8Array | undefined
   readonly oneTime?: Uint8Array | undefined
   /** True if repeating the request with a proof of work may yield a one-time prekey. */

@@ -2,12 +2,16 @@
 //
 // Both paths begin after the last acknowledged message, and the receiver drops what it gets twice.
 // So either path can take over at any moment, without regard for what the other has in flight.
+//
+// A *link* is a live connection to the device, and a *put* is a request that stores messages in its
+// mailbox. Progress is counted in message numbers, and `through` includes all earlier messages.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
-import { HOUR_MS } from '../../core/base/units.ts'
+import { HOUR_MS, NEVER } from '../../core/base/units.ts'
+import type { Path } from '../envelope-content.ts'
 import { MAIL_LINK_STALL_MS, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
-import type { DeviceCursor, Failure, Path, PutOutcome } from './types.ts'
+import type { DeviceCursor, Failure, PutOutcome } from './types.ts'
 
 /** After this many failed puts, `send()` stops waiting for a device if another has the message. */
 const AWAITED_FAILURES_MAX = 3
@@ -19,15 +23,18 @@ interface PutInFlight {
   readonly through: number
   /** The stream's newest message when the request began. */
   readonly newest: number
+  /** True if we have rewound since, so that the answer must not advance the cursor. */
   isObsolete: boolean
 }
 
 export class DeviceProgress {
   readonly cursor: DeviceCursor
+  /** A `stalled` link has failed or gone unanswered, so the mailbox is used instead. */
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
   linkedThrough = 0
-  stallAtMs = Infinity
+  /** When the link counts as stalled, unless the device acknowledges more by then. */
+  stallAtMs = NEVER
   /**
    * The last message that was transmitted without an answer. The device may have the messages up to
    * this one, so a later refusal must not make them fail.
@@ -36,9 +43,12 @@ export class DeviceProgress {
   put: PutInFlight | undefined
   /** True until a put has begun to send the unacknowledged messages from the start. */
   startsOver: boolean
+  /** The number of puts in a row that have failed. */
   failures = 0
   retryAtMs = 0
+  /** Set if the last put was refused. It applies to the messages up to `through`. */
   refusal: { readonly failure: Failure; readonly through: number } | undefined
+  /** The last gap that the device reported, and when we began to repeat the messages for it. */
   #lastGap: { readonly after: number; readonly atMs: number } | undefined
 
   constructor(cursor: DeviceCursor) {
@@ -58,13 +68,15 @@ export class DeviceProgress {
   /** Returns true if the mailbox has refused the message, and it cannot arrive in another way. */
   refuses(number: number): boolean {
     const mayArrive = this.link === 'working' || number <= this.unansweredThrough
-    return !mayArrive && number > this.reached && number <= (this.refusal?.through ?? 0)
+    const isRefused = number > this.reached && number <= (this.refusal?.through ?? 0)
+
+    return isRefused && !mayArrive
   }
 
   resetLink(link: DeviceProgress['link']): void {
     this.link = link
     this.linkedThrough = 0
-    this.stallAtMs = Infinity
+    this.stallAtMs = NEVER
   }
 
   sentByLink(through: number, nowMs: number): void {
@@ -76,11 +88,12 @@ export class DeviceProgress {
   checkStall(nowMs: number): void {
     if (this.stallAtMs <= nowMs) {
       this.link = 'stalled'
-      this.stallAtMs = Infinity
+      this.stallAtMs = NEVER
     }
   }
 
   acknowledge(through: number, via: Path, nowMs: number): void {
+    // An answer over the link shows that it works again.
     if (via !== 'mailbox' && this.link === 'stalled') {
       this.resetLink('working')
     }
@@ -92,7 +105,8 @@ export class DeviceProgress {
         this.cursor.repeatAtMs = undefined
       }
 
-      this.stallAtMs = through < this.linkedThrough ? nowMs + MAIL_LINK_STALL_MS : Infinity
+      const awaitsMore = through < this.linkedThrough
+      this.stallAtMs = awaitsMore ? nowMs + MAIL_LINK_STALL_MS : NEVER
       this.retryIfRefused()
     }
   }
@@ -119,6 +133,7 @@ export class DeviceProgress {
     }
   }
 
+  /** Ends the long pause after a refusal, because the mailbox may have room again. */
   retryIfRefused(): void {
     if (this.refusal !== undefined) {
       this.retryAtMs = 0
@@ -146,7 +161,8 @@ export class DeviceProgress {
       return
     }
 
-    // A changed device list is retried at once, unless the previous put has failed too.
+    // A refusal pauses the mailbox for long, and a temporary failure backs off. A changed device
+    // list is retried at once, unless the previous put has failed too.
     if (outcome.kind === 'refused') {
       this.refusal = { failure: outcome.failure, through: newest }
       this.retryAtMs = nowMs + REFUSED_RETRY_MS

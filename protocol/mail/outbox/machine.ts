@@ -9,22 +9,27 @@
 // 2. A message is `delivered` only if a device that was sent it has acknowledged it.
 // 3. A transmitted message expires only after our mailbox has been read since its deadline.
 // 4. A message that a mailbox has accepted never goes to another identity.
+//
+// A *stream* is the numbered messages to one identity at one priority. To *catch up* is to read the
+// acknowledgements that are waiting in our own mailbox.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { MIB } from '../../core/base/units.ts'
+import { MIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
-import { isConfirmed, OutboxStream, type StreamContext } from './stream.ts'
-import type {
-  DeviceInput,
-  Failure,
-  NewMessage,
-  OutboxEffect,
-  OutboxInput,
-  OutboxMessage,
-  OutboxOptions,
-  StreamRecord,
+import { OutboxStream, type StreamContext } from './stream.ts'
+import {
+  type DeviceInput,
+  type Failure,
+  isConfirmed,
+  type NewMessage,
+  NO_LIST_VERSION,
+  type OutboxEffect,
+  type OutboxInput,
+  type OutboxMessage,
+  type OutboxOptions,
+  type StreamRecord,
 } from './types.ts'
 
 /**
@@ -51,13 +56,15 @@ export interface StoredOutbox {
 export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   readonly #context: StreamContext
   readonly #streams = new Map<string, OutboxStream>()
+  /** The open links, which a new stream must be told about. */
   readonly #links = new Map<string, DeviceInput>()
   readonly #waitingForRequest = new Set<OutboxStream>()
-  #requests = 0
+  #requestsInFlight = 0
+  /** The lowest number that a message gets in this run of the client. */
   #firstNumber: number | undefined
   /** We have seen all acknowledgements that reached our mailbox before this date. */
   #caughtUpAtMs = 0
-  #catchUp: { readonly beganAtMs: number } | undefined
+  #catchUpInFlight: { readonly beganAtMs: number } | undefined
   #catchUpFailures = 0
   #catchUpRetryAtMs = 0
   #effects: OutboxEffect[] = []
@@ -81,23 +88,28 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   }
 
   get messages(): OutboxMessage[] {
-    return this.#all.flatMap((stream) => [...stream.messages.values()])
+    return this.#allStreams.flatMap((stream) => [...stream.messages.values()])
   }
 
   /** The keys with which acknowledgements may arrive, starting with the most likely. */
   get ackKeys(): string[] {
-    const streams = this.#all.sort((one, other) => other.record.usedAtMs - one.record.usedAtMs)
+    const streams = this.#allStreams.sort(
+      (one, other) => other.record.usedAtMs - one.record.usedAtMs,
+    )
     return streams.flatMap(({ record }) => record.keys.map(({ key }) => key))
   }
 
   get wakeAtMs(): number | undefined {
-    const catchUpAtMs = this.#wantsCatchUp ? this.#catchUpRetryAtMs : Infinity
-    const atMs = this.#all.reduce((min, stream) => Math.min(min, stream.wakeAtMs), catchUpAtMs)
-    return atMs === Infinity ? undefined : atMs
+    const catchUpAtMs = this.#wantsCatchUp ? this.#catchUpRetryAtMs : NEVER
+    const atMs = this.#allStreams.reduce(
+      (min, stream) => Math.min(min, stream.wakeAtMs),
+      catchUpAtMs,
+    )
+    return atMs === NEVER ? undefined : atMs
   }
 
   find(id: string): OutboxMessage | undefined {
-    return this.#all.find((stream) => stream.messages.has(id))?.messages.get(id)
+    return this.#allStreams.find((stream) => stream.messages.has(id))?.messages.get(id)
   }
 
   hasMailFor(peer: PeerId): boolean {
@@ -115,7 +127,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
     // Streams that have been waiting for a request go first, so that a busy one cannot starve them.
     for (const stream of this.#waitingForRequest) {
-      if (this.#requests >= OUTBOX_REQUESTS_MAX) {
+      if (this.#requestsInFlight >= OUTBOX_REQUESTS_MAX) {
         break
       }
 
@@ -132,7 +144,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     }
 
     if (this.#wantsCatchUp && this.#catchUpRetryAtMs <= nowMs) {
-      this.#catchUp = { beganAtMs: dateMs }
+      this.#catchUpInFlight = { beganAtMs: dateMs }
       this.#effects.push({ kind: 'catchUp' })
     }
 
@@ -150,6 +162,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         return this.#cancel(input.id)
 
       case 'replaced': {
+        // Messages that no mailbox has accepted follow the user to the new identity.
         const streams = this.#streamsTo(input.former)
         const unsent = streams.flatMap((stream) => stream.takeUnsent(input.userId))
         for (const message of unsent) {
@@ -160,37 +173,39 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       }
 
       case 'denied': {
-        const streams = input.to === undefined ? this.#all : this.#streamsTo(input.to)
+        const streams = input.to === undefined ? this.#allStreams : this.#streamsTo(input.to)
         return update(streams, (stream) => stream.deny(input.failure))
       }
 
       case 'caughtUp':
         this.#caughtUp(input.isComplete, nowMs)
-        return this.#all.filter((stream) => stream.needsCatchUp)
+        return this.#allStreams.filter((stream) => stream.needsCatchUp)
 
       case 'mailboxEmptied':
-        return update(this.#all, (stream) => stream.repeatStored())
+        return update(this.#allStreams, (stream) => stream.repeatStored())
 
       case 'networkChanged':
         this.#catchUpRetryAtMs = 0
         this.#caughtUpAtMs = 0 // The clock may have been set back.
-        return update(this.#all, (stream) => stream.retryNow())
+        return update(this.#allStreams, (stream) => stream.retryNow())
 
       case 'wake':
-        return this.#all.filter((stream) => stream.wakeAtMs <= nowMs)
+        return this.#allStreams.filter((stream) => stream.wakeAtMs <= nowMs)
 
       case 'listed':
       case 'putEnded':
       case 'acknowledged': {
+        // The other two inputs end a request that `#startRequest` has counted.
         if (input.kind !== 'acknowledged') {
-          this.#requests -= 1
+          this.#requestsInFlight -= 1
         }
 
-        const streams = this.#all.filter(({ record }) => record.id === input.stream)
+        const streams = this.#allStreams.filter(({ record }) => record.id === input.stream)
         return update(streams, (stream) => stream.receive(input, nowMs))
       }
 
       default:
+        // The remaining inputs concern one device, and so every stream to its identity.
         if (input.kind === 'linked') {
           this.#links.set(`${input.to} ${input.device}`, input)
         } else if (input.kind === 'unlinked') {
@@ -219,13 +234,15 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #cancel(id: string): readonly OutboxStream[] {
-    const streams = this.#all.filter((stream) => stream.messages.has(id))
+    const streams = this.#allStreams.filter((stream) => stream.messages.has(id))
     return update(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
   }
 
   /** Drops confirmed messages until another message fits. Returns false if it still does not. */
   #makeRoom(addedBytes: number): boolean {
-    const streams = this.#all
+    const streams = this.#allStreams
+
+    // Both totals include the new message.
     let count = streams.reduce((sum, stream) => sum + stream.messages.size, 1)
     let bytes = streams.reduce((sum, stream) => sum + stream.bytes, addedBytes)
     const fits = () => count <= OUTBOX_MESSAGES_MAX && bytes <= OUTBOX_BYTES_MAX
@@ -252,7 +269,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       priority,
       lastNumber: 0,
       usedAtMs: 0,
-      listVersion: '',
+      listVersion: NO_LIST_VERSION,
       listedAtMs: 0,
       listedThrough: 0,
       keys: [],
@@ -272,38 +289,40 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #startRequest(stream: OutboxStream): boolean {
-    if (this.#requests >= OUTBOX_REQUESTS_MAX) {
+    if (this.#requestsInFlight >= OUTBOX_REQUESTS_MAX) {
       this.#waitingForRequest.add(stream)
       return false
     }
 
-    this.#requests += 1
+    this.#requestsInFlight += 1
     return true
   }
 
   #caughtUp(isComplete: boolean, nowMs: number): void {
     if (isComplete) {
-      this.#caughtUpAtMs = this.#catchUp?.beganAtMs ?? 0
+      this.#caughtUpAtMs = this.#catchUpInFlight?.beganAtMs ?? 0
       this.#catchUpFailures = 0
     } else {
       this.#catchUpFailures += 1
     }
 
     const delayMs = backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
-    this.#catchUp = undefined
+    this.#catchUpInFlight = undefined
     this.#catchUpRetryAtMs = nowMs + delayMs
   }
 
   get #wantsCatchUp(): boolean {
-    return this.#catchUp === undefined && this.#all.some((stream) => stream.needsCatchUp)
+    return (
+      this.#catchUpInFlight === undefined && this.#allStreams.some((stream) => stream.needsCatchUp)
+    )
   }
 
-  get #all(): OutboxStream[] {
+  get #allStreams(): OutboxStream[] {
     return [...this.#streams.values()]
   }
 
   #streamsTo(peer: PeerId): OutboxStream[] {
-    return this.#all.filter(({ record }) => record.to === peer)
+    return this.#allStreams.filter(({ record }) => record.to === peer)
   }
 }
 

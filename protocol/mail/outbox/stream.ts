@@ -2,56 +2,47 @@
 //
 // Inputs only record facts, such as how far a device has got. `review` then derives each message's
 // outcome from those facts, and `advance` starts whatever work is due.
+//
+// The recipient may have several devices, which the edge lists. Each device gets the messages over
+// a *link* (a live connection) if it has one, and otherwise by a *put* into its mailbox. A field
+// that ends in `Through` is a message number, and covers all messages up to that one. `nowMs` is
+// the machine's own time, and `dateMs` the date by the edge's clock.
 
-import { backoffMs } from '../../core/base/backoff.ts'
 import { type Rate, take } from '../../core/base/token-bucket.ts'
-import { HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
+import { HOUR_MS, KIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Fate, findFate, lastNumber } from '../acknowledgement.ts'
-import type { Heading, Predecessor } from '../envelope-content.ts'
-import {
-  MAIL_BATCH_ENVELOPES_MAX,
-  MAIL_DEVICE_CACHE_MS,
-  MAIL_DEVICES_MAX,
-  MAIL_ENVELOPE_CLASSES,
-  MAIL_PREDECESSORS_MAX,
-  MAIL_RETRY_BASE_MS,
-  MAIL_RETRY_MAX_MS,
-  MAIL_TTL_MAX_MS,
-  MAIL_TTL_MS,
-} from '../limits.ts'
+import type { Heading, Path } from '../envelope-content.ts'
+import { MAIL_DEVICES_MAX, MAIL_ENVELOPE_CLASSES, MAIL_TTL_MAX_MS, MAIL_TTL_MS } from '../limits.ts'
+import { findOrAddAckKey, lastTransmitted, retireAckKeys } from './ack-keys.ts'
 import { DeviceProgress } from './device.ts'
-import type {
-  AckKey,
-  Batch,
-  DeviceInput,
-  Failure,
-  Listing,
-  NewMessage,
-  OutboxEffect,
-  OutboxMessage,
-  OutboxOptions,
-  Path,
-  StreamInput,
-  StreamRecord,
+import { EXPIRED, noMailbox, signedOut } from './failures.ts'
+import { ListLookups, refreshDateMs } from './list-lookups.ts'
+import {
+  LINK_WINDOW,
+  PROBE_WINDOW,
+  PUT_WINDOW,
+  type SelectedMessage,
+  selectMessages,
+} from './selection.ts'
+import {
+  type Batch,
+  type DeviceInput,
+  type Failure,
+  hasPlaintext,
+  isConfirmed,
+  type Listing,
+  type NewMessage,
+  NO_LIST_VERSION,
+  type OutboxEffect,
+  type OutboxMessage,
+  type OutboxOptions,
+  type StreamInput,
+  type StreamRecord,
 } from './types.ts'
 
-/** A new identity opens its mailbox after `connect()`, so we look for it a few times. */
-const NEW_MAILBOX_LOOKUPS = 6
-const NEW_MAILBOX_POLL_MS = 1_000
-/**
- * While mail is unacknowledged, we look for new devices and broken sessions. Each pause is this
- * many times as long as the stream has been quiet, up to the maximum.
- */
-const LIST_PAUSE_FACTOR = 30
-const LIST_PAUSE_MAX_MS = 6 * HOUR_MS
 /** How long after its expiry a delivered message can still be reported as read. */
 const READ_WAIT_MS = MAIL_TTL_MS
-/** A batch ends with the message that reaches either limit. */
-const PUT_WINDOW = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
-const LINK_WINDOW = { messages: 128, bytes: MIB }
-/** A mailbox whose last put failed gets a single message, in case it fails again. */
-const PROBE_WINDOW = { messages: 1, bytes: Infinity }
 
 /**
  * How often the unacknowledged messages may be put from the start, into any of the mailboxes. The
@@ -64,13 +55,7 @@ const SMALL_BACKLOG_BYTES = 64 * KIB
 /** How often greetings on existing links may make us send a window of messages again. */
 const GREETING_RATE: Rate = { burst: 4 * MAIL_DEVICES_MAX, perSecond: 0.1 }
 
-/** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
-const ACK_KEYS_MAX = 64
-
-const EXPIRED: Failure = {
-  code: 'timeout',
-  message: 'the message expired (`ttlMs`) before the peer or its mailbox could be reached',
-}
+const AT_ONCE = Number.NEGATIVE_INFINITY
 
 export interface StreamContext extends OutboxOptions {
   emit(effect: OutboxEffect): void
@@ -82,20 +67,19 @@ export class OutboxStream {
   readonly record: Omit<StreamRecord, 'devices'>
   /** Keyed by id, in the order of their numbers. */
   readonly messages = new Map<string, OutboxMessage>()
+  /** The total size of the plaintexts that are still needed. */
   bytes = 0
-  wakeAtMs = Infinity
+  wakeAtMs = NEVER
   /** True if a message is due to expire, but its acknowledgement may be waiting in our mailbox. */
   needsCatchUp = false
   readonly #context: StreamContext
   readonly #devices = new Map<PeerId, DeviceProgress>()
-  #nextDeadlineMs = Infinity
+  readonly #lookups = new ListLookups()
+  /** The date on which the next message expires, or stops waiting for its `read` receipt. */
+  #nextDeadlineMs = NEVER
+  /** The last message that any device has acknowledged. */
   #confirmedThrough = 0
-  #isListStale = false
-  /** While a lookup is in flight, the newest message that it covers. */
-  #listingThrough: number | undefined
-  #listRetryAtMs = 0
-  #failedLookups = 0
-  #emptyLookups = 0
+  /** The token buckets for `START_OVER_RATE` and `GREETING_RATE`, which start full. */
   readonly #paidUntilMs = { startsOver: -Infinity, greetings: -Infinity }
 
   constructor({ devices, ...record }: StreamRecord, context: StreamContext) {
@@ -103,25 +87,28 @@ export class OutboxStream {
     this.#context = context
 
     for (const cursor of devices) {
+      // Whatever was in flight before the restart may have arrived.
       const device = new DeviceProgress({ ...cursor })
-      device.unansweredThrough = this.#transmittedThrough
+      device.unansweredThrough = lastTransmitted(this.record)
       this.#devices.set(cursor.id, device)
     }
   }
 
   /** When an empty stream can be deleted, because no acknowledgement can arrive any more. */
   get obsoleteAtMs(): number {
-    return this.messages.size > 0 ? Infinity : this.record.usedAtMs + 2 * MAIL_TTL_MAX_MS
+    return this.messages.size > 0 ? NEVER : this.record.usedAtMs + 2 * MAIL_TTL_MAX_MS
   }
 
-  get #transmittedThrough(): number {
-    return Math.max(0, ...this.record.keys.map(({ through }) => through))
+  get #hasListVersion(): boolean {
+    return this.record.listVersion !== NO_LIST_VERSION
   }
 
   restore(message: OutboxMessage): void {
     this.#insert(message)
     this.record.lastNumber = Math.max(this.record.lastNumber, message.number)
-    this.#isListStale ||= message.state === 'sent' || this.record.listVersion === ''
+
+    // While we were not running, the devices may have changed or lost what their mailboxes had.
+    this.#lookups.isStale ||= message.state === 'sent' || !this.#hasListVersion
   }
 
   add(added: NewMessage, number: number, nowMs: number): void {
@@ -129,7 +116,7 @@ export class OutboxStream {
     this.#insert(message)
     this.record.lastNumber = number
     this.record.usedAtMs = this.#context.dateMs(nowMs)
-    this.#isListStale ||= this.record.listVersion === '' && this.#listingThrough === undefined
+    this.#lookups.isStale ||= !this.#hasListVersion && !this.#lookups.isInFlight
 
     for (const device of this.#devices.values()) {
       device.retryIfRefused()
@@ -143,7 +130,7 @@ export class OutboxStream {
   takeUnsent(userId: string): OutboxMessage[] {
     const unsent = [...this.messages.values()].filter(
       (message) =>
-        message.userId === userId && message.state === 'queued' && !this.#hasLeft(message),
+        message.userId === userId && message.state === 'queued' && !this.#isInAnyMailbox(message),
     )
     for (const message of unsent) {
       this.messages.delete(message.id)
@@ -159,12 +146,13 @@ export class OutboxStream {
     this.#context.emit({ kind: 'deleteMessage', id: message.id })
   }
 
+  /** Fails the queued messages, except those that may already be on their way to a device. */
   deny(failure: Failure): void {
     for (const device of this.#devices.values()) {
       device.refusal = { failure, through: this.record.lastNumber }
     }
 
-    this.#failQueued(failure, (message) => this.#isRefused(message))
+    this.#failQueued(failure, (message) => this.#isRefusedByAll(message))
   }
 
   /** Repeats the unacknowledged messages, which makes the devices acknowledge them again. */
@@ -179,8 +167,7 @@ export class OutboxStream {
   }
 
   retryNow(): void {
-    this.#listRetryAtMs = 0
-    this.#failedLookups = 0
+    this.#lookups.retryNow()
 
     for (const device of this.#devices.values()) {
       device.retryAtMs = 0
@@ -206,9 +193,9 @@ export class OutboxStream {
     const dateMs = this.#context.dateMs(nowMs)
     const acknowledged = [...this.#devices.values()].map(({ cursor }) => cursor.acknowledged)
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
-    const transmittedThrough = this.#transmittedThrough
+    const transmittedThrough = lastTransmitted(this.record)
 
-    this.#nextDeadlineMs = Infinity
+    this.#nextDeadlineMs = NEVER
     this.#confirmedThrough = Math.max(0, ...acknowledged)
     this.needsCatchUp = false
 
@@ -221,19 +208,22 @@ export class OutboxStream {
         continue
       }
 
-      if (!isNeeded && message.bytes > 0) {
+      if (!isNeeded && hasPlaintext(message)) {
         this.#erasePlaintext(message)
         this.#context.emit({ kind: 'saveMessage', message })
       }
 
+      // A delivered message stays for a while without its plaintext, to get its `read` receipt.
       const awaitsRead = message.state === 'delivered' && !isNeeded
       const deadlineMs = message.expiresAtMs + (awaitsRead ? READ_WAIT_MS : 0)
       if (dateMs < deadlineMs) {
         this.#nextDeadlineMs = Math.min(this.#nextDeadlineMs, deadlineMs)
         this.#reviewQueued(message)
       } else if (caughtUpAtMs < deadlineMs && message.number <= transmittedThrough) {
+        // The message was sent and its deadline has passed, but we have not read our mailbox since.
         this.needsCatchUp = true
       } else if (awaitsRead) {
+        // It was delivered, so the lack of a `read` receipt is not a failure.
         this.delete(message)
       } else {
         this.#giveUp(message, 'expired', EXPIRED)
@@ -248,21 +238,23 @@ export class OutboxStream {
     const devices = [...this.#devices.values()]
 
     for (const device of devices) {
-      const isRepeatDue = (device.cursor.repeatAtMs ?? Infinity) <= dateMs
+      // The mailbox has dropped an envelope before its message expired, so we put it again.
+      const isRepeatDue = (device.cursor.repeatAtMs ?? NEVER) <= dateMs
       if (isRepeatDue) {
         device.rewind()
       }
 
       device.checkStall(nowMs)
 
+      const isReadyForPut = device.put === undefined && device.retryAtMs <= nowMs
       if (device.link === 'working') {
         this.#sendByLink(device, nowMs)
-      } else if (!this.#isListStale && device.put === undefined && device.retryAtMs <= nowMs) {
+      } else if (isReadyForPut && !this.#lookups.isStale) {
         this.#put(device, nowMs)
       }
     }
 
-    const listAtMs = Math.max(this.#listRetryAtMs, this.#nextListDateMs() - offsetMs)
+    const listAtMs = Math.max(this.#lookups.retryAtMs, this.#nextListDateMs() - offsetMs)
     if (listAtMs <= nowMs && this.#context.startRequest(this)) {
       this.#requestList()
     }
@@ -270,61 +262,50 @@ export class OutboxStream {
     const deviceTimers = devices.flatMap(({ stallAtMs, retryAtMs, cursor }) => [
       stallAtMs,
       retryAtMs,
-      (cursor.repeatAtMs ?? Infinity) - offsetMs,
+      (cursor.repeatAtMs ?? NEVER) - offsetMs,
     ])
 
+    // A timer in the past belongs to work that waits for a request to end, and must not wake us.
     const timers = [listAtMs, ...deviceTimers]
     const deadlineMs = Math.min(this.#nextDeadlineMs, this.obsoleteAtMs) - offsetMs
     this.wakeAtMs = Math.min(deadlineMs, ...timers.filter((atMs) => atMs > nowMs))
   }
 
   // ---- devices ----------------------------------------------------------------------------------
+  // Keeps the set of devices in line with the edge's list and with the links that we have.
 
   #requestList(): void {
     const { id, to, lastNumber } = this.record
     const queued = [...this.messages.values()].filter(({ state }) => state === 'queued')
 
-    this.#listingThrough = lastNumber
+    this.#lookups.begin(lastNumber)
     this.#context.emit({ kind: 'list', stream: id, to, userId: findUser(queued) })
   }
 
   /** Returns the date at which the recipient's devices should be looked up again. */
   #nextListDateMs(): number {
-    if (this.bytes === 0 || this.#listingThrough !== undefined) {
-      return Infinity
+    const hasNothingToSend = this.bytes === 0
+    if (hasNothingToSend || this.#lookups.isInFlight) {
+      return NEVER
     }
 
-    if (this.#isListStale) {
-      return -Infinity
+    if (this.#lookups.isStale) {
+      return AT_ONCE
     }
 
     // A put checks the list too.
     if ([...this.#devices.values()].some((device) => device.put !== undefined)) {
-      return Infinity
+      return NEVER
     }
 
-    const { listedAtMs, listedThrough, usedAtMs } = this.record
-
-    // If one device has confirmed everything, the others only lack copies, which are not urgent.
-    const lacksOnlyCopies =
-      Math.min(this.#confirmedThrough, listedThrough) >= this.record.lastNumber
-    if (lacksOnlyCopies) {
-      return listedAtMs + LIST_PAUSE_MAX_MS
-    }
-
-    const pauseMs = Math.min(LIST_PAUSE_FACTOR * (listedAtMs - usedAtMs), LIST_PAUSE_MAX_MS)
-    return listedAtMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
+    return refreshDateMs(this.record, this.#confirmedThrough)
   }
 
+  /** Applies the answer to a lookup. Without any device, the messages wait for one or fail. */
   #listed(listing: Listing | undefined, nowMs: number): void {
-    const through = this.#listingThrough ?? 0
-    this.#listingThrough = undefined
-
+    const through = this.#lookups.end()
     if (listing === undefined) {
-      const { random } = this.#context
-      const delayMs = backoffMs(this.#failedLookups, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
-      this.#failedLookups += 1
-      this.#listRetryAtMs = nowMs + delayMs
+      this.#lookups.backOff(nowMs, this.#context.random)
       return
     }
 
@@ -335,24 +316,25 @@ export class OutboxStream {
     this.#setDevices(isSignedOut ? [this.record.to] : listing.devices, listing.hadDevices)
     this.#confirmList(through, nowMs)
 
-    this.record.listVersion = isEmpty ? '' : listing.version
-    this.#isListStale = isEmpty && through < this.record.lastNumber
-    this.#failedLookups = 0
-    this.#emptyLookups = this.#devices.size === 0 ? this.#emptyLookups + 1 : 0
+    this.record.listVersion = isEmpty ? NO_LIST_VERSION : listing.version
+
+    // An empty list says nothing about the messages that were added after the lookup began.
+    this.#lookups.isStale = isEmpty && through < this.record.lastNumber
+    this.#lookups.countAnswer({ hasDevices: this.#devices.size > 0 })
 
     if (isSignedOut) {
       this.#failQueued(
         signedOut(this.record.to),
         (message) => message.number <= through && !message.keepForNextLogin,
       )
-    } else if (this.#emptyLookups >= NEW_MAILBOX_LOOKUPS) {
+    } else if (this.#lookups.hasGivenUp) {
       this.#failQueued(noMailbox(this.record.to), (message) => message.number <= through)
-    } else if (this.#emptyLookups > 0) {
-      this.#isListStale = true
-      this.#listRetryAtMs = nowMs + NEW_MAILBOX_POLL_MS
+    } else if (this.#devices.size === 0) {
+      this.#lookups.pollForNewMailbox(nowMs)
     }
   }
 
+  /** Records that the device list was current when the messages up to `through` existed. */
   #confirmList(through: number, nowMs: number): void {
     this.record.listedThrough = Math.max(this.record.listedThrough, through)
     this.record.listedAtMs = this.#context.dateMs(nowMs)
@@ -360,9 +342,10 @@ export class OutboxStream {
 
   #setDevices(listed: readonly PeerId[], hadDevices: boolean): void {
     for (const [id, device] of this.#devices) {
+      // A new identity's first device can have a link before the edge lists it.
       const mayLackMailbox = device.link !== 'none' && !hadDevices
       if (!listed.includes(id) && !mayLackMailbox) {
-        this.#retireKeys()
+        retireAckKeys(this.record, this.#devices)
         this.#devices.delete(id)
       }
     }
@@ -372,41 +355,27 @@ export class OutboxStream {
     }
   }
 
-  /**
-   * Retires all acknowledgement keys when a device has left the list, because a stolen device may
-   * have learned the keys of the others by posing as them. A retired key cannot confirm messages
-   * that are newer than our last list, which may never have left this device.
-   */
-  #retireKeys(): void {
-    for (const key of this.record.keys.filter(({ isRetired }) => !isRetired)) {
-      const device = this.#devices.get(key.device)
-      const acknowledged = device?.cursor.acknowledged ?? 0
-      key.through = Math.min(key.through, Math.max(this.record.listedThrough, acknowledged))
-      key.isRetired = true
-
-      // If such a message did leave, the device needs it again with a key that can confirm it.
-      const sentThrough = Math.max(device?.cursor.stored ?? 0, device?.put?.through ?? 0)
-      if (sentThrough > key.through) {
-        device?.rewind()
-      }
-    }
-  }
-
   /** A new device gets what no other has confirmed, and whatever is newer than our last list. */
   #addDevice(id: PeerId): DeviceProgress {
     const unconfirmed = [...this.messages.values()].find((message) => !isConfirmed(message))
-    const acknowledged = Math.min(this.record.listedThrough, (unconfirmed?.number ?? Infinity) - 1)
+    const confirmedThrough = unconfirmed === undefined ? Infinity : unconfirmed.number - 1
+    const acknowledged = Math.min(this.record.listedThrough, confirmedThrough)
     const device = new DeviceProgress({ id, acknowledged, stored: 0, repeatAtMs: undefined })
     this.#devices.set(id, device)
 
     return device
   }
 
-  #deviceChanged({ kind, device: id }: DeviceInput, nowMs: number): void {
-    const device = this.#devices.get(id)
+  #deviceChanged(input: DeviceInput, nowMs: number): void {
+    const { kind } = input
+    const device = this.#devices.get(input.device)
 
-    // Greetings are rate limited. If we ignore one, what the device has missed is mailed instead.
-    if (kind === 'linked' && device?.link !== 'none' && this.bytes > 0) {
+    // A peer announces its link with a greeting, and each one makes us send the unacknowledged
+    // messages again. So further greetings are rate limited. If we ignore one, what the device has
+    // missed is mailed instead.
+    const isFirstGreeting = device?.link === 'none'
+    const causesResend = kind === 'linked' && !isFirstGreeting && this.bytes > 0
+    if (causesResend) {
       const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
       if (!taken.ok) {
         return
@@ -416,11 +385,12 @@ export class OutboxStream {
     }
 
     if (device === undefined) {
-      this.#isListStale ||= kind === 'linked' || kind === 'seen'
+      // A device that we do not know has contacted us, so our list may be out of date.
+      this.#lookups.isStale ||= kind === 'linked' || kind === 'seen'
 
       // The link must work even if the edge cannot confirm the device right now.
       if (kind === 'linked' && this.#devices.size < 2 * MAIL_DEVICES_MAX) {
-        this.#addDevice(id).resetLink('working')
+        this.#addDevice(input.device).resetLink('working')
       }
     } else if (kind === 'linked') {
       device.resetLink('working')
@@ -437,9 +407,12 @@ export class OutboxStream {
 
   #sendByLink(device: DeviceProgress, nowMs: number): void {
     const dateMs = this.#context.dateMs(nowMs)
-    const window = this.#select(device, device.cursor.acknowledged, LINK_WINDOW, dateMs)
+    const { cursor } = device
+    const request = { cursor, start: cursor.acknowledged, window: LINK_WINDOW, dateMs }
+    const inWindow = selectMessages(this.messages.values(), this.record, request)
 
-    const fresh = window.filter(({ message }) => message.number > device.linkedThrough)
+    // The window begins after the last acknowledged message, so part of it may be on its way.
+    const fresh = inWindow.filter(({ message }) => message.number > device.linkedThrough)
     const last = fresh.at(-1)
     if (last !== undefined) {
       device.sentByLink(last.message.number, nowMs)
@@ -449,13 +422,16 @@ export class OutboxStream {
 
   #put(device: DeviceProgress, nowMs: number): void {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
-    const selected = this.#select(device, device.reached, window, this.#context.dateMs(nowMs))
+    const dateMs = this.#context.dateMs(nowMs)
+    const request = { cursor: device.cursor, start: device.reached, window, dateMs }
+    const selected = selectMessages(this.messages.values(), this.record, request)
+
     const through = selected.at(-1)?.message.number
     if (through === undefined) {
       return
     }
 
-    if (device.startsOver && !this.#startOver(device, nowMs)) {
+    if (device.startsOver && !this.#tryToStartOver(device, nowMs)) {
       return
     }
 
@@ -466,7 +442,7 @@ export class OutboxStream {
   }
 
   /** Returns false, and makes the device wait, if we have started over too often. */
-  #startOver(device: DeviceProgress, nowMs: number): boolean {
+  #tryToStartOver(device: DeviceProgress, nowMs: number): boolean {
     let backlogBytes = 0
     for (const { number, bytes } of this.messages.values()) {
       if (number > device.cursor.acknowledged && bytes > 0) {
@@ -486,47 +462,10 @@ export class OutboxStream {
     return taken.ok
   }
 
-  /** Returns the next messages after `start`, each with the ones that must arrive before it. */
-  #select(
-    device: DeviceProgress,
-    start: number,
-    window: typeof PUT_WINDOW,
-    dateMs: number,
-  ): SelectedMessage[] {
-    const isNextLogin = device.cursor.id === this.record.to
-    const selected: SelectedMessage[] = []
-    const predecessors: Predecessor[] = []
-    let bytes = 0
-
-    for (const message of this.messages.values()) {
-      const { number, expiresAtMs } = message
-      const isPending =
-        number > device.cursor.acknowledged && message.bytes > 0 && expiresAtMs > dateMs
-      const mayUseLongTermKey =
-        message.keepForNextLogin && !isConfirmed(message) && number <= this.record.listedThrough
-      if (!isPending || (isNextLogin && !mayUseLongTermKey)) {
-        continue
-      }
-
-      if (number > start) {
-        selected.push({ message, after: [...predecessors] })
-        bytes += message.bytes
-      }
-
-      if (selected.length >= window.messages || bytes >= window.bytes) {
-        break
-      }
-
-      addPredecessor(predecessors, { number, expiresAtMs })
-    }
-
-    return selected
-  }
-
   #prepareBatch({ cursor }: DeviceProgress, selected: readonly SelectedMessage[]): Batch {
     const { id: stream, to, priority, listVersion } = this.record
     const oldest = this.messages.values().next().value?.number ?? 0
-    const ackKey = this.#findOrCreateAckKey(cursor.id, oldest)
+    const ackKey = findOrAddAckKey(this.record, cursor.id, oldest, this.#context)
     const common = { stream, priority, oldest, ackKey: ackKey.key }
 
     const headings: Heading[] = []
@@ -542,39 +481,27 @@ export class OutboxStream {
     return { to, device: cursor.id, stream, listVersion, userId, headings }
   }
 
-  #findOrCreateAckKey(device: PeerId, oldestNumber: number): AckKey {
-    const { keys } = this.record
-    const current = keys.find((key) => key.device === device && !key.isRetired)
-    if (current !== undefined) {
-      return current
-    }
-
-    const created = { key: this.#context.newSecret(32), device, through: 0, isRetired: false }
-    const stillUseful = keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
-    this.record.keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
-
-    return created
-  }
-
   #putEnded(input: Extract<StreamInput, { kind: 'putEnded' }>, nowMs: number): void {
-    const { device: id, outcome } = input
-    const device = this.#devices.get(id)
+    const { outcome } = input
+    const device = this.#devices.get(input.device)
     if (device?.put === undefined) {
       return
     }
 
-    if (outcome.kind === 'stored' && this.record.listVersion !== '') {
+    // The edge stores a put only if it names the current version of the device list.
+    if (outcome.kind === 'stored' && this.#hasListVersion) {
       this.#confirmList(device.put.newest, nowMs)
     }
 
     // Another device may have taken the place of one that refuses us.
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
-    this.#isListStale ||= mayBeGone || outcome.kind === 'devicesChanged'
+    this.#lookups.isStale ||= mayBeGone || outcome.kind === 'devicesChanged'
     device.putEnded(outcome, this.record.lastNumber, nowMs, this.#context.random)
   }
 
   // ---- outcomes ---------------------------------------------------------------------------------
+  // Turns acknowledgements and the answers of mailboxes into receipts for the application.
 
   #acknowledged(input: Extract<StreamInput, { kind: 'acknowledged' }>, nowMs: number): void {
     const { ackKey, runs, hasGap, via } = input
@@ -583,6 +510,7 @@ export class OutboxStream {
       return
     }
 
+    // A key can only confirm the messages that were sent with it.
     const through = Math.min(lastNumber(runs), key.through)
     const device = this.#devices.get(key.device)
     device?.acknowledge(through, via, nowMs)
@@ -596,8 +524,13 @@ export class OutboxStream {
         break
       }
 
-      const fate = message.state === 'finished' ? 'skipped' : findFate(runs, message.number)
-      if (fate !== 'skipped' && fate !== message.state) {
+      if (message.state === 'finished') {
+        continue
+      }
+
+      const fate = findFate(runs, message.number)
+      const isNews = fate !== 'skipped' && fate !== message.state
+      if (isNews) {
         this.#reportFate(message, fate, via)
       }
     }
@@ -631,20 +564,20 @@ export class OutboxStream {
     const failure = devices[0]?.refusal?.failure
     const isAwaited = (device: DeviceProgress) =>
       device.reached < message.number && !device.isFailing
-    if (this.#hasLeft(message) && !devices.some(isAwaited)) {
+    if (this.#isInAnyMailbox(message) && !devices.some(isAwaited)) {
       message.state = 'sent'
       this.#context.emit({ kind: 'saveMessage', message })
       this.#context.emit({ kind: 'sent', id: message.id, via: 'mailbox' })
-    } else if (failure !== undefined && !this.#isListStale && this.#isRefused(message)) {
+    } else if (failure !== undefined && !this.#lookups.isStale && this.#isRefusedByAll(message)) {
       this.#giveUp(message, 'failed', failure)
     }
   }
 
-  #hasLeft({ number }: OutboxMessage): boolean {
+  #isInAnyMailbox({ number }: OutboxMessage): boolean {
     return [...this.#devices.values()].some(({ cursor }) => cursor.stored >= number)
   }
 
-  #isRefused({ number }: OutboxMessage): boolean {
+  #isRefusedByAll({ number }: OutboxMessage): boolean {
     return [...this.#devices.values()].every((device) => device.refuses(number))
   }
 
@@ -681,44 +614,6 @@ export class OutboxStream {
   }
 }
 
-interface SelectedMessage {
-  readonly message: OutboxMessage
-  readonly after: readonly Predecessor[]
-}
-
-export function isConfirmed({ state }: OutboxMessage): boolean {
-  return state === 'delivered' || state === 'finished'
-}
-
 function findUser(messages: readonly OutboxMessage[]): string | undefined {
   return messages.find(({ userId }) => userId !== undefined)?.userId
-}
-
-/**
- * Waiting for a message implies waiting for all earlier ones, so an earlier one stays in the list
- * only if it expires later. With equal lifetimes, the list therefore has a single entry.
- */
-function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
-  while ((predecessors.at(-1)?.expiresAtMs ?? Infinity) <= added.expiresAtMs) {
-    predecessors.pop()
-  }
-
-  // Merging two entries can make the receiver wait for too long, but never breaks the order.
-  const merged = predecessors.length === MAIL_PREDECESSORS_MAX ? predecessors.pop() : undefined
-  predecessors.push(merged === undefined ? added : { ...merged, number: added.number })
-}
-
-export function noMailbox(peer: PeerId): Failure {
-  return {
-    code: 'peer-unreachable',
-    message: `the peer is in no room with this client, and has no mailbox (${peer})`,
-  }
-}
-
-function signedOut(peer: PeerId): Failure {
-  return {
-    code: 'peer-unreachable',
-    message: `all devices of ${peer} have signed out or been removed`,
-    hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
-  }
 }

@@ -1,13 +1,18 @@
 // The stored records, inputs and effects of the outbox machine.
+//
+// A *stream* is the numbered messages to one identity at one priority. They reach each of its
+// devices over a *link* (a live connection), or by a *put* into that device's mailbox.
 
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { DateOf, Random } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
-import type { Heading } from '../envelope-content.ts'
+import type { Heading, Path } from '../envelope-content.ts'
 
-export type Path = 'direct' | 'relay' | 'mailbox'
+/** Stands for an unknown list of devices. A put that names no version is not checked. */
+export const NO_LIST_VERSION = ''
+
 export type ReceiptState = 'delivered' | 'read' | 'failed' | 'expired'
 
 export interface Failure {
@@ -25,6 +30,7 @@ export interface NewMessage {
   readonly channel: string
   readonly priority: Priority
   readonly expiresAtMs: number
+  /** If the recipient has no device, the message waits at the edge instead of failing. */
   readonly keepForNextLogin: boolean
   /** The size of the plaintext, which the host stores. It is 0 once that has been erased. */
   bytes: number
@@ -36,21 +42,34 @@ export interface OutboxMessage extends NewMessage {
   state: 'queued' | 'sent' | 'delivered' | 'finished'
 }
 
+/** Returns true if a device has acknowledged the message. */
+export function isConfirmed({ state }: OutboxMessage): boolean {
+  return state === 'delivered' || state === 'finished'
+}
+
+export function hasPlaintext({ bytes }: OutboxMessage): boolean {
+  return bytes > 0
+}
+
 /** How far a stream has got at one device. Both numbers are cumulative. */
 export interface DeviceCursor {
   /** The recipient's own id stands for the device on which a signed-out user logs in next. */
   readonly id: PeerId
+  /** The last message that the device's mailbox has accepted. */
   stored: number
+  /** The last message that the device itself has acknowledged. */
   acknowledged: number
   /** The date on which the mailbox deletes an envelope whose message has not expired yet. */
   repeatAtMs: number | undefined
 }
 
+/** The secret with which one device encrypts its acknowledgements of a stream. */
 export interface AckKey {
   readonly key: string
   readonly device: PeerId
   /** The last message that was sent with this key. The key cannot acknowledge later ones. */
   through: number
+  /** A retired key still confirms the messages up to `through`, but is sent with no new ones. */
   isRetired: boolean
 }
 
@@ -59,8 +78,11 @@ export interface StreamRecord {
   readonly to: PeerId
   readonly priority: Priority
   lastNumber: number
+  /** When the last message was added. */
   usedAtMs: number
+  /** The version of the recipient's device list, or `NO_LIST_VERSION` while we know no device. */
   listVersion: string
+  /** When the edge last confirmed that list. */
   listedAtMs: number
   /** The last message that was added before the edge confirmed the list of devices. */
   listedThrough: number
@@ -68,6 +90,7 @@ export interface StreamRecord {
   readonly devices: readonly DeviceCursor[]
 }
 
+/** The edge's list of a recipient's devices. */
 export interface Listing {
   readonly devices: readonly PeerId[]
   readonly version: string
@@ -78,8 +101,9 @@ export interface Listing {
 export type PutOutcome =
   /** The mailbox has the messages up to this one. */
   | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
+  /** The device list has changed, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }
-  /** Unless the mailbox has answered, it may have stored the messages. */
+  /** A temporary failure. Unless the mailbox has answered, it may have stored the messages. */
   | { readonly kind: 'later'; readonly retryAfterMs: number; readonly isAnswered?: boolean }
   | { readonly kind: 'refused'; readonly failure: Failure }
 
@@ -97,12 +121,14 @@ export interface Batch {
 export type StreamInput =
   /** Answers `list`. There is no listing if the edge could not be reached. */
   | { readonly kind: 'listed'; readonly stream: string; readonly listing: Listing | undefined }
+  /** Answers `put`. */
   | {
       readonly kind: 'putEnded'
       readonly stream: string
       readonly device: PeerId
       readonly outcome: PutOutcome
     }
+  /** A device has reported what became of the messages, under the key `ackKey`. */
   | ({
       readonly kind: 'acknowledged'
       readonly ackKey: string
@@ -112,7 +138,9 @@ export type StreamInput =
 /** Inputs that concern all streams to a device. */
 export interface DeviceInput {
   /**
-   * `seen` means that the device has written to us, and `lost` that it cannot read what we stored.
+   * `linked` and `unlinked` mean that a link to the device has opened or closed, and `linkFailed`
+   * that a batch could not be sent on it. `seen` means that the device has written to us, and
+   * `lost` that it cannot read what we stored.
    */
   readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'lost'
   readonly to: PeerId
@@ -133,9 +161,11 @@ export type OutboxInput =
     }
   /** Queued messages fail, because the edge refuses our user, or we no longer trust `to`. */
   | { readonly kind: 'denied'; readonly to?: PeerId; readonly failure: Failure }
+  /** Answers `catchUp`. It is incomplete if a mailbox could not be read to its end. */
   | { readonly kind: 'caughtUp'; readonly isComplete: boolean }
   /** Our own mailbox is new or was emptied, so acknowledgements may have been lost. */
   | { readonly kind: 'mailboxEmptied' }
+  /** Ends all backoffs, because the edge may be reachable again. */
   | { readonly kind: 'networkChanged' }
   | { readonly kind: 'wake' }
 
@@ -144,6 +174,7 @@ export type OutboxEffect =
   | { readonly kind: 'saveMessage'; readonly message: OutboxMessage }
   | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteStream'; readonly id: string }
   | { readonly kind: 'saveStream'; readonly record: StreamRecord }
+  /** Fetch the recipient's devices, and answer with `listed`. */
   | {
       readonly kind: 'list'
       readonly stream: string
@@ -153,6 +184,7 @@ export type OutboxEffect =
   | { readonly kind: 'put' | 'sendByLink'; readonly batch: Batch }
   /** Pass on the acknowledgements that are waiting in our mailbox, and answer with `caughtUp`. */
   | { readonly kind: 'catchUp' }
+  /** The message has reached a device or the mailboxes, so `send()` can resolve. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
   | {
       readonly kind: 'receipt'

@@ -5,14 +5,9 @@ import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { findFate, RUNS_MAX, type Run, withFate } from '../../../protocol/mail/acknowledgement.ts'
 import type { Heading } from '../../../protocol/mail/envelope-content.ts'
-import {
-  type Arrival,
-  HELD_PARTS_MAX,
-  type InboxInput,
-  InboxMachine,
-  type InboxStream,
-  STREAMS_PER_PEER_MAX,
-} from '../../../protocol/mail/inbox.ts'
+import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/capacity.ts'
+import { InboxMachine, STREAMS_PER_PEER_MAX } from '../../../protocol/mail/inbox/machine.ts'
+import type { Arrival, InboxInput, InboxStream } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 
 const ADA = 'ada' as PeerId

@@ -5,13 +5,13 @@ import { expect, it } from 'vitest'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
-import {
-  type HeldPart,
-  type InboxInput,
-  InboxMachine,
-  type InboxMessage,
-  type InboxStream,
-} from '../../../protocol/mail/inbox.ts'
+import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
+import type {
+  HeldPart,
+  InboxInput,
+  InboxMessage,
+  InboxStream,
+} from '../../../protocol/mail/inbox/types.ts'
 import { OUTBOX_BYTES_MAX, OutboxMachine } from '../../../protocol/mail/outbox/machine.ts'
 import type {
   Batch,

@@ -1,0 +1,81 @@
+// Downloads the chunks of one attachment in order, and verifies each one. The reference has the
+// hash of the first chunk, and each chunk has the hash of the next.
+
+import { ChunkCipher } from '../../protocol/attachments/crypto/chunks.ts'
+import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'
+import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import type { ParsedReference } from '../../protocol/attachments/reference.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { AttachmentTransferOptions } from './api.ts'
+import { cacheChunk, cachedChunk } from './chunk-cache.ts'
+import { request } from './requests.ts'
+
+export class ChunkReader {
+  /** Whether chunks are looked up in this device's cache, and added to it. */
+  usesCache = false
+  readonly #host: FeatureHost
+  readonly #reference: ParsedReference
+  readonly #cipher: ChunkCipher
+  readonly #onProgress: AttachmentTransferOptions['onProgress']
+  /** The index of the next chunk, and the hash that it must have. */
+  #index = 0
+  #hash: Uint8Array
+
+  static async open(
+    host: FeatureHost,
+    reference: ParsedReference,
+    onProgress: AttachmentTransferOptions['onProgress'],
+  ) {
+    const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
+    return new ChunkReader(host, reference, cipher, onProgress)
+  }
+
+  constructor(
+    host: FeatureHost,
+    reference: ParsedReference,
+    cipher: ChunkCipher,
+    onProgress: AttachmentTransferOptions['onProgress'],
+  ) {
+    this.#host = host
+    this.#reference = reference
+    this.#cipher = cipher
+    this.#onProgress = onProgress
+    this.#hash = reference.hash
+  }
+
+  get isDone(): boolean {
+    return this.#index === chunkCount(this.#reference.size)
+  }
+
+  async next(signal: AbortSignal): Promise<Uint8Array> {
+    const address = this.#reference
+    const { size } = address
+    const index = this.#index
+    const chunk = { index, length: sealedLength(size, index) }
+
+    // A cache that fails must not fail the download.
+    const { storage } = this.#host
+    const report = this.#host.report.failure('caching an attachment')
+    const cached = this.usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
+
+    const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
+    const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
+    if (opened === undefined) {
+      const position = `${index + 1} of ${chunkCount(size)}`
+      throw new WaypostError('damaged', `chunk ${position} of the attachment is damaged`, {
+        hint: 'The stored file does not match its reference. Ask its sender to attach it again.',
+      })
+    }
+
+    if (this.usesCache && cached === undefined) {
+      await cacheChunk(storage, this.#hash, sealed).catch(report)
+    }
+
+    this.#index += 1
+    this.#hash = opened.nextHash
+    this.#onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
+
+    return opened.bytes
+  }
+}

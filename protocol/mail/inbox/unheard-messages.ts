@@ -1,0 +1,62 @@
+// Tracks the *unheard* messages of the inbox: those on a channel for which the application has no
+// listener. They wait for one, but must not keep other mail out of the inbox for good.
+
+import { MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { inboxShare, oldestOfHeaviestSender } from './capacity.ts'
+import type { InboxMessage } from './types.ts'
+
+/**
+ * Anybody can send messages for channels without a listener. Once the inbox is full, they may keep
+ * only this share of it, so that other mail still flows. The sender with the most loses its oldest.
+ */
+const UNHEARD_SHARE_MAX = 0.9
+
+/**
+ * No unheard message is refused until such messages have filled `share` of the inbox for `waitMs`,
+ * and none of them was read. That gives a late listener time, and a flood cannot renew the wait.
+ */
+const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
+
+export class UnheardMessages {
+  readonly messages = new Set<InboxMessage>()
+  /** The end of the grace period, while that is still ahead. */
+  wakeAtMs = NEVER
+  /** The messages that the application has already been asked to refuse. */
+  readonly #withdrawn = new WeakSet<InboxMessage>()
+  /** The grace period has no end until the messages have piled up. */
+  #graceEndsAtMs = NEVER
+
+  isInGrace(nowMs: number): boolean {
+    return nowMs < this.#graceEndsAtMs
+  }
+
+  /** Starts the countdown once the messages have piled up, and stops it once they no longer do. */
+  updateGrace(nowMs: number): void {
+    const isPiledUp = inboxShare([...this.messages]) >= UNHEARD_GRACE.share
+    this.#graceEndsAtMs = isPiledUp
+      ? Math.min(this.#graceEndsAtMs, nowMs + UNHEARD_GRACE.waitMs)
+      : NEVER
+
+    this.wakeAtMs = this.isInGrace(nowMs) ? this.#graceEndsAtMs : NEVER
+  }
+
+  /** Call this when one of the messages has been read, because more listeners may follow. */
+  restartGrace(): void {
+    this.#graceEndsAtMs = NEVER
+  }
+
+  /** Returns the messages to refuse so that the rest fit their share. None is returned twice. */
+  chooseWithdrawals(): InboxMessage[] {
+    const remaining = new Set([...this.messages].filter((message) => !this.#withdrawn.has(message)))
+    const chosen: InboxMessage[] = []
+
+    while (inboxShare([...remaining]) > UNHEARD_SHARE_MAX) {
+      const message = oldestOfHeaviestSender(remaining, inboxShare)
+      remaining.delete(message)
+      this.#withdrawn.add(message)
+      chosen.push(message)
+    }
+
+    return chosen
+  }
+}

@@ -1,0 +1,62 @@
+// Manages the keys with which devices acknowledge a stream. Each device gets its own key along with
+// the messages. A key can only confirm the messages that were sent with it, up to its `through`.
+
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import type { DeviceProgress } from './device.ts'
+import type { AckKey, OutboxOptions, StreamRecord } from './types.ts'
+
+/** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
+const ACK_KEYS_MAX = 64
+const ACK_KEY_BYTES = 32
+
+type KeyedStream = Pick<StreamRecord, 'keys' | 'listedThrough'>
+
+/** Returns the number of the last message that any device could acknowledge. */
+export function lastTransmitted({ keys }: KeyedStream): number {
+  return Math.max(0, ...keys.map(({ through }) => through))
+}
+
+/**
+ * Returns a device's current key. Adding one also drops the retired keys that cannot confirm
+ * `oldestNumber`, the oldest message in the stream, or any later one.
+ */
+export function findOrAddAckKey(
+  stream: KeyedStream,
+  device: PeerId,
+  oldestNumber: number,
+  options: Pick<OutboxOptions, 'newSecret'>,
+): AckKey {
+  const current = stream.keys.find((key) => key.device === device && !key.isRetired)
+  if (current !== undefined) {
+    return current
+  }
+
+  const created = { key: options.newSecret(ACK_KEY_BYTES), device, through: 0, isRetired: false }
+  const stillUseful = stream.keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
+  stream.keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
+
+  return created
+}
+
+/**
+ * Retires all keys when a device has left the list, because a stolen device may have learned the
+ * keys of the others by posing as them. A retired key cannot confirm messages that are newer than
+ * our last list, which may never have left this device.
+ */
+export function retireAckKeys(
+  stream: KeyedStream,
+  devices: ReadonlyMap<PeerId, DeviceProgress>,
+): void {
+  for (const key of stream.keys.filter(({ isRetired }) => !isRetired)) {
+    const device = devices.get(key.device)
+    const acknowledged = device?.cursor.acknowledged ?? 0
+    key.through = Math.min(key.through, Math.max(stream.listedThrough, acknowledged))
+    key.isRetired = true
+
+    // If such a message did leave, the device needs it again with a key that can confirm it.
+    const sentThrough = Math.max(device?.cursor.stored ?? 0, device?.put?.through ?? 0)
+    if (sentThrough > key.through) {
+      device?.rewind()
+    }
+  }
+}

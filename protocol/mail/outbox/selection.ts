@@ -1,0 +1,92 @@
+// Chooses the messages of a stream that go to a device in the next batch.
+//
+// Each chosen message names its *predecessors*: the earlier messages that the device still lacks.
+// The receiver holds the message back until those have arrived or expired.
+
+import { KIB, MIB, NEVER } from '../../core/base/units.ts'
+import type { Predecessor } from '../envelope-content.ts'
+import { MAIL_BATCH_ENVELOPES_MAX, MAIL_PREDECESSORS_MAX } from '../limits.ts'
+import {
+  type DeviceCursor,
+  hasPlaintext,
+  isConfirmed,
+  type OutboxMessage,
+  type StreamRecord,
+} from './types.ts'
+
+/** A batch ends with the message that reaches either limit. */
+interface BatchWindow {
+  readonly messages: number
+  readonly bytes: number
+}
+
+export const PUT_WINDOW: BatchWindow = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
+export const LINK_WINDOW: BatchWindow = { messages: 128, bytes: MIB }
+/** A mailbox whose last put failed gets a single message, in case it fails again. */
+export const PROBE_WINDOW: BatchWindow = { messages: 1, bytes: Infinity }
+
+interface SelectionRequest {
+  readonly cursor: DeviceCursor
+  /** The batch begins after the message with this number. */
+  readonly start: number
+  readonly window: BatchWindow
+  readonly dateMs: number
+}
+
+export interface SelectedMessage {
+  readonly message: OutboxMessage
+  readonly after: readonly Predecessor[]
+}
+
+/** Returns the next messages after `start`, each with the ones that must arrive before it. */
+export function selectMessages(
+  messages: Iterable<OutboxMessage>,
+  { to, listedThrough }: Pick<StreamRecord, 'to' | 'listedThrough'>,
+  { cursor, start, window, dateMs }: SelectionRequest,
+): SelectedMessage[] {
+  // The recipient's own id stands for the device on which a signed-out user logs in next.
+  const isForNextLogin = cursor.id === to
+  const selected: SelectedMessage[] = []
+  const predecessors: Predecessor[] = []
+  let bytes = 0
+
+  for (const message of messages) {
+    const { number, expiresAtMs } = message
+    const isPending = number > cursor.acknowledged && hasPlaintext(message) && expiresAtMs > dateMs
+
+    // Mail for the next login is encrypted to a long-term key. The sender must have opted in, and
+    // the edge must have said, after the message was added, that the user has no device.
+    const mayUseLongTermKey =
+      message.keepForNextLogin && !isConfirmed(message) && number <= listedThrough
+    if (!isPending || (isForNextLogin && !mayUseLongTermKey)) {
+      continue
+    }
+
+    if (number > start) {
+      selected.push({ message, after: [...predecessors] })
+      bytes += message.bytes
+    }
+
+    if (selected.length >= window.messages || bytes >= window.bytes) {
+      break
+    }
+
+    addPredecessor(predecessors, { number, expiresAtMs })
+  }
+
+  return selected
+}
+
+/**
+ * Waiting for a message implies waiting for all earlier ones, so an earlier one stays in the list
+ * only if it expires later. With equal lifetimes, the list therefore has a single entry.
+ */
+function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
+  while ((predecessors.at(-1)?.expiresAtMs ?? NEVER) <= added.expiresAtMs) {
+    predecessors.pop()
+  }
+
+  // Merging two entries can make the receiver wait for too long, but never breaks the order.
+  const merged = predecessors.length === MAIL_PREDECESSORS_MAX ? predecessors.pop() : undefined
+  predecessors.push(merged === undefined ? added : { ...merged, number: added.number })
+}
