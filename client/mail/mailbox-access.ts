@@ -136,11 +136,9 @@ export class MailboxAccess {
         proved.kind === 'refused'
           ? proved
           : await api.put(mailbox, proved.puts, options.listVersion)
-      if (
-        answer.kind === 'stored' ||
-        !options.allowsProofOfWork ||
-        attempt === PROOF_ATTEMPTS_MAX
-      ) {
+
+      const mayRetry = options.allowsProofOfWork && attempt < PROOF_ATTEMPTS_MAX
+      if (answer.kind === 'stored' || !mayRetry) {
         return answer
       }
 

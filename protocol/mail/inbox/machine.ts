@@ -55,6 +55,9 @@ const STREAMS_MAX = 4 * MAIL_PEERS_MAX
 /** After this long without a message, a stream has none left that its sender could repeat. */
 const STREAM_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
 
+/** A date in the past, for a message that waits for no earlier one. */
+const NOT_BLOCKED = 0
+
 type MessagePosition = Pick<Heading, 'stream' | 'number'>
 type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
 
@@ -382,7 +385,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     // A large message whose first parts have arrived in turn is not a gap.
     const firstPart = this.#heldParts.get(partKeyAt(from, { stream: id, number: newest }, 0))
     const isArriving =
-      firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === 0
+      firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === NOT_BLOCKED
     const hasGap = newest > lastNumber(runs) && !isArriving
 
     this.#effects.push({
@@ -396,7 +399,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   /** Finds or creates the stream of an arrival, and marks it as the most recently used. */
   #touchStream({ from, device, accessKey, part }: Arrival, dateMs: number): InboxStream {
-    const { stream: id, ackKey, number } = part.heading
+    const { ackKey, number } = part.heading
+    const id = part.heading.stream
     const key = streamKey(from, id)
     const replyTo = { device, accessKey, ackKey, newest: number }
 
@@ -454,10 +458,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 }
 
-/** Returns the date at which the last missing predecessor expires, or 0 if none is missing. */
+/** Returns the date at which the last missing predecessor expires, or `NOT_BLOCKED`. */
 function blockedUntilMs({ after }: Heading, { runs }: InboxStream): number {
   const missing = after.filter(({ number }) => number > lastNumber(runs))
-  return Math.max(0, ...missing.map(({ expiresAtMs }) => expiresAtMs))
+  return Math.max(NOT_BLOCKED, ...missing.map(({ expiresAtMs }) => expiresAtMs))
 }
 
 /** Streams are scoped to their sender, so that one peer cannot disturb those of another. */

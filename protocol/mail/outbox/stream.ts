@@ -463,7 +463,8 @@ export class OutboxStream {
   }
 
   #prepareBatch({ cursor }: DeviceProgress, selected: readonly SelectedMessage[]): Batch {
-    const { id: stream, to, priority, listVersion } = this.record
+    const { to, priority, listVersion } = this.record
+    const stream = this.record.id
     const oldest = this.messages.values().next().value?.number ?? 0
     const ackKey = findOrAddAckKey(this.record, cursor.id, oldest, this.#context)
     const common = { stream, priority, oldest, ackKey: ackKey.key }

@@ -5,6 +5,7 @@ import { expect, it } from 'vitest'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
+import type { Path } from '../../../protocol/mail/envelope-content.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import type {
   HeldPart,
@@ -19,7 +20,6 @@ import type {
   OutboxEffect,
   OutboxInput,
   OutboxMessage,
-  Path,
   StreamRecord,
 } from '../../../protocol/mail/outbox/types.ts'
 import { cases } from '../../support/cases.ts'
