@@ -35,8 +35,8 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
     const recipient = findInRooms(context, userId)
     if (isTemporary(error)) {
       // The user's own devices would never see what we sent to a tab without their identity.
-      const isUnusable = recipient !== undefined && (await isEphemeral(context, recipient.to))
-      return isUnusable ? undefined : recipient
+      const isUsable = recipient !== undefined && (await hasDevice(context, recipient.to))
+      return isUsable ? recipient : undefined
     }
 
     if (recipient === undefined) {
@@ -56,10 +56,10 @@ function findInRooms({ port, users }: TabContext, userId: string): Recipient | u
   return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
 }
 
-/** Resolves to true if the peer has no persistent identity, or is no longer connected. */
-async function isEphemeral({ port, links }: TabContext, peer: PeerId): Promise<boolean> {
+/** A peer that does not answer in time may lack a persistent identity, so it does not count. */
+async function hasDevice({ port, links }: TabContext, peer: PeerId): Promise<boolean> {
   await links.greet(peer)
 
   const endpoint = port.endpointOf(peer)
-  return endpoint === undefined || links.isEphemeral(endpoint)
+  return endpoint !== undefined && links.hasDevice(endpoint)
 }
