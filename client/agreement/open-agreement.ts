@@ -69,7 +69,7 @@ export interface Scope {
  * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
  * its own.
  */
-interface Claimant {
+export interface Claimant {
   asked(proposal: Proposal): void
   decided(decision: Decision): void
 }
