@@ -21,6 +21,7 @@ export type MessageCounts = Readonly<Record<'delivered' | 'failed', number>>
 export class ConditionReports {
   readonly #source: ReportSource
   readonly #updates = new ConditionUpdates()
+  /** The reporting period. Nothing is checked until the edge has set one. */
   #everyMs = 0
   #nextCheck: Alarm | undefined
   /** The room that holds our condition. If we switched, it would keep an outdated one. */
@@ -43,7 +44,8 @@ export class ConditionReports {
   }
 
   checkSoon(): void {
-    if (this.#nextCheck !== undefined || this.#everyMs === 0 || this.#source.signal.aborted) {
+    const isReporting = this.#everyMs !== 0 && !this.#source.signal.aborted
+    if (!isReporting || this.#nextCheck !== undefined) {
       return
     }
 
@@ -59,6 +61,7 @@ export class ConditionReports {
     this.#check({ repeat: true })
   }
 
+  /** With `repeat`, an abnormal condition is sent even if it has not changed. */
   #check({ repeat }: { repeat: boolean }): void {
     const { rooms, counts } = this.#source
     const room = rooms.find(({ name }) => name === this.#room) ?? rooms[0]
@@ -87,6 +90,7 @@ export class ConditionReports {
       room.sendToEdge(encode(conditionCodec, condition))
     }
 
+    // Keep checking while an update is rate-limited, or until the backlog has drained.
     if (next === 'wait' || totalDepth(condition.queueDepth) > 0) {
       this.checkSoon()
     }

@@ -44,6 +44,7 @@ let errors: Record<string, number> = {}
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
 class ClientCounters {
   readonly #source: ReportSource
+  /** The current path of each link, keyed by connection id. */
   readonly #paths = new Map<
     string,
     { readonly path: 'direct' | 'relay'; readonly sinceMs: number }
@@ -51,7 +52,7 @@ class ClientCounters {
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined
-  #traffic: ClientCounts = {}
+  #trafficAtLastReport: ClientCounts = {}
 
   constructor(source: ReportSource) {
     this.#source = source
@@ -71,10 +72,10 @@ class ClientCounters {
 
     const traffic = this.#source.counts
     for (const name of TRAFFIC_COUNTS) {
-      this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
+      this.#add(name, traffic[name] - (this.#trafficAtLastReport[name] ?? 0))
     }
 
-    this.#traffic = traffic
+    this.#trafficAtLastReport = traffic
     const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
     errors = {}
     this.#counts = {}
@@ -103,6 +104,7 @@ class ClientCounters {
     this.#offlineSinceMs = undefined
   }
 
+  /** Counts the time that a link has spent on its previous path. A closed link has no `path`. */
   pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void {
     const before = this.#paths.get(connectionId)
     if (before?.path === path) {
@@ -140,7 +142,7 @@ class ClientCounters {
  * rooms with a single member are reported too. Reporting does not start immediately, because
  * fetching the reporting period from the edge would delay the client's first message.
  */
-const ALONE_MS = 5_000
+const START_WHEN_ALONE_MS = 5_000
 /**
  * The first report comes within this time, even if the period is longer, so that short sessions are
  * reported too.
@@ -151,13 +153,15 @@ export function startReports(waypost: Waypost): void {
   const source = reportSource(waypost, 'network')
   const reports = new Reports(source)
   let timer: ReturnType<typeof setTimeout> | undefined
-  const wait = (ms: number, next: () => void) => {
+  const setTimer = (ms: number, next: () => void) => {
     clearTimeout(timer)
     timer = setTimeout(next, ms)
     // Reports must not keep a Node process alive.
     ;(timer as { unref?: () => void }).unref?.()
   }
 
+  // Schedules the next report after this many periods. The edge may change the period at any time,
+  // so we look it up for each report.
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
     const settings: ReportSettings = (await source.edgeInfo()) ?? {}
     const { reportEveryMs = 0 } = settings
@@ -166,7 +170,7 @@ export function startReports(waypost: Waypost): void {
     }
 
     reports.configure(settings)
-    wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
+    setTimer(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
@@ -182,7 +186,7 @@ export function startReports(waypost: Waypost): void {
     isStarted = true
   }
 
-  wait(ALONE_MS, start)
+  setTimer(START_WHEN_ALONE_MS, start)
   source.watch({
     linkUsed: reports.observe,
     pathChanged(connectionId, path) {
@@ -203,6 +207,7 @@ interface LinkSigns {
   readonly waitingMessages?: number | undefined
 }
 
+/** Builds and sends the reports, and loads the optional telemetry code once it is needed. */
 class Reports {
   readonly #source: ReportSource
   readonly counters: ClientCounters
@@ -210,8 +215,9 @@ class Reports {
   #loading: Promise<void> | undefined
   /** Undefined unless the edge wants reports. */
   #settings: ReportSettings | undefined
-  #hadTrouble = false
-  #period = 0
+  #hasSeenTrouble = false
+  #periodNumber = 0
+  /** The client's message totals at the last report. */
   #reported = { delivered: 0, failed: 0 }
 
   constructor(source: ReportSource) {
@@ -223,7 +229,7 @@ class Reports {
     this.#settings = settings
     this.#telemetry?.configure(settings)
 
-    if (this.#hadTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
+    if (this.#hasSeenTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
       this.#loadTelemetry()
     }
   }
@@ -232,9 +238,9 @@ class Reports {
   readonly observe = (link: LinkSigns, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
-    this.#hadTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
+    this.#hasSeenTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
 
-    if (this.#hadTrouble && this.#settings) {
+    if (this.#hasSeenTrouble && this.#settings) {
       this.#loadTelemetry()
     }
 
@@ -274,32 +280,34 @@ class Reports {
     }
     this.#reported = { delivered, failed }
 
-    const isSilentPeriod = this.#period % REPORT_SILENT_PERIODS !== 0
-    this.#period++
+    // An empty report would wake the room for nothing, so it is sent only every few periods.
+    const maySkipEmpty = this.#periodNumber % REPORT_SILENT_PERIODS !== 0
+    this.#periodNumber++
 
     const native = Object.values(suite.status).every((backend) => backend === 'native')
 
     // Both ends of a link report it in the same room, which is their first shared room in this
     // order.
-    const known = new Set<PeerId>()
+    const peersInEarlierRooms = new Set<PeerId>()
     let isFirst = true
 
     for (const room of rooms) {
-      const reported = this.#chooseLinks(room.links.filter(({ peer }) => !known.has(peer)))
+      const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
+      const reportedLinks = this.#chooseLinks(newLinks)
       for (const link of room.links) {
-        known.add(link.peer)
+        peersInEarlierRooms.add(link.peer)
         this.observe(link)
       }
 
       const telemetry = this.#telemetry?.take(room.name)
-      const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
-      if (isEmpty && telemetry === undefined && isSilentPeriod) {
+      const isEmpty = reportedLinks.length === 0 && messages.delivered + messages.failed === 0
+      if (isEmpty && telemetry === undefined && maySkipEmpty) {
         continue
       }
 
       const counters = isFirst ? { counts: this.counters.take() } : {}
       room.sendToEdge(
-        encodeReport({ native, ...messages, ...counters, telemetry, links: reported }),
+        encodeReport({ native, ...messages, ...counters, telemetry, links: reportedLinks }),
       )
 
       isFirst = false

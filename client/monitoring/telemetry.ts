@@ -35,6 +35,8 @@ export class TelemetryCollector {
 
   /** Returns what the next report to this room should carry, if anything. */
   take(room: string): Uint8Array | undefined {
+    // A group is a hidden room in which the peers of a topic meet. Links that leave our groups are
+    // reported only once, to the first group.
     const firstGroup = this.#source.rooms.find(({ name }) => name.startsWith(GROUP_PREFIX))
     const outsideLinks = room === firstGroup?.name ? this.#outsideLinks() : []
     const spans = this.#traces.take()

@@ -20,6 +20,7 @@ export class Traces implements Tracer {
   sample = 0
   #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
 
+  /** Returns the function that ends the span, or undefined if it is not in the sample. */
   start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined {
     if (sampleRank(span.id) >= this.sample) {
       return undefined
@@ -43,6 +44,7 @@ export class Traces implements Tracer {
       return
     }
 
+    // A receiver already knows the message's path. A sender passes a promise of that path.
     const isSender = typeof outcome !== 'string'
     const end = this.start({ type: kind, id, bytes, isSender })
     if (end === undefined) {
@@ -57,6 +59,7 @@ export class Traces implements Tracer {
     }
   }
 
+  /** Removes and returns the finished spans. */
   take(): ReportedSpan[] {
     return this.#spans.splice(0).map(({ atMs, ...span }) => ({ ...span, agoMs: nowMs() - atMs }))
   }

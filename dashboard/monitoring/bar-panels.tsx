@@ -61,7 +61,7 @@ function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   return `${plural(total.depth, 'message')} (${bytes(total.bytes)}) ${where}.${oldest}`
 }
 
-const REFUSALS: Readonly<Record<string, string>> = {
+const REFUSAL_LABELS: Readonly<Record<string, string>> = {
   'rate-limited': 'Too many requests',
   'too-large': 'Too large',
   'over-quota': 'Mailbox full',
@@ -87,7 +87,7 @@ const REFUSALS_SHOWN_MAX = 8
 export function RefusalsPanel({ refusals, traffic: { refused, windowMs } }: NetworkHealth) {
   const bars = Object.entries(refusals).map(([code, value]) => ({
     kind: 'refused',
-    name: code in REFUSALS ? `${REFUSALS[code]} (${code})` : code,
+    name: code in REFUSAL_LABELS ? `${REFUSAL_LABELS[code]} (${code})` : code,
     value,
   }))
 

@@ -20,6 +20,7 @@ const ZOOM_STEP = 1.5
 
 const NO_TOPOLOGY: Topology = { atMs: 0, truncated: false, peers: [], rooms: [], links: [] }
 
+/** The topology is reloaded whenever `revision` changes. */
 type GraphPanelProps = PollingProps & { readonly revision: unknown }
 
 export function GraphPanel(props: GraphPanelProps) {

@@ -7,9 +7,9 @@ import type { HistoryPoint, NetworkHealth } from './responses.ts'
 
 const TABLE_ROWS = 12
 
-const MESSAGES = 'Relayed messages per minute'
-const DATA = 'Relayed data per minute'
-const REFUSED = 'Refusals by rooms per minute'
+const MESSAGES_TITLE = 'Relayed messages per minute'
+const DATA_TITLE = 'Relayed data per minute'
+const REFUSED_TITLE = 'Refusals by rooms per minute'
 
 function directPercent({ direct, relay }: HistoryPoint): number | null {
   const links = direct + relay
@@ -26,13 +26,13 @@ const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
       { label: 'Rooms', color: 'warning', value: ({ rooms }) => rooms },
     ],
   },
-  lineChart(MESSAGES, count, ({ messages }) => messages),
+  lineChart(MESSAGES_TITLE, count, ({ messages }) => messages),
   lineChart(
-    DATA,
+    DATA_TITLE,
     (size) => `${rounded(size)} KiB`,
     (point) => point.bytes / 1_024,
   ),
-  lineChart(REFUSED, count, ({ refused }) => refused, 'bad'),
+  lineChart(REFUSED_TITLE, count, ({ refused }) => refused, 'bad'),
   lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
   {
     ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'),
@@ -50,9 +50,9 @@ export function HistoryPanel({ history, traffic }: NetworkHealth) {
   // totals as the Status panel shows.
   const period = `in the last ${duration(traffic.windowMs)}`
   const totals = {
-    [MESSAGES]: `${count(traffic.messages)} ${period}`,
-    [DATA]: `${bytes(traffic.bytes)} ${period}`,
-    [REFUSED]: `${count(traffic.refused)} ${period}`,
+    [MESSAGES_TITLE]: `${count(traffic.messages)} ${period}`,
+    [DATA_TITLE]: `${bytes(traffic.bytes)} ${period}`,
+    [REFUSED_TITLE]: `${count(traffic.refused)} ${period}`,
   }
 
   return (

@@ -17,6 +17,7 @@ const TIER_LABELS: Readonly<Record<string, string>> = {
 /** The groups of peers, in the order of the legend. Each has a colour in network.css. */
 export const GROUPS = [...Object.keys(TIER_LABELS), ...REGION_ORDER]
 
+/** Peers are coloured by their tier (the kind of device) if it is known, or else by region. */
 export function peerGroup(peer: TopologyPeer | undefined): string {
   return peer?.tier ?? peer?.region ?? 'unknown'
 }

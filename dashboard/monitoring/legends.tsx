@@ -1,7 +1,7 @@
 // Explains the colours of the graph's peers and the styles of its links.
 
 import { count } from '../format.ts'
-import { FAST_MS, SLOW_MS } from './graph/canvas-renderer.ts'
+import { FAST_MS, SLOW_MS } from './graph/scene.ts'
 import { GROUPS, groupLabel, peerGroup } from './labels.ts'
 import type { TopologyPeer } from './responses.ts'
 

@@ -122,12 +122,14 @@ function BanStatus({ network, id, isActive }: { network: string; id: string; isA
   const isAdmin = useStore(adminToken) !== undefined
 
   // A peer that has just left is unknown to the edge, but can still be banned.
-  const canChange = failure ? failure.code === 'no-such-peer' : value !== undefined
-  const isBanned = !failure && Boolean(value?.blacklisted)
+  const hasLeft = failure?.code === 'no-such-peer'
+  const isLoaded = !failure && value !== undefined
+  const canChange = isLoaded || hasLeft
+  const isBanned = isLoaded && Boolean(value?.blacklisted)
 
   return (
     <div>
-      <Note>{failure?.message ?? (value && describeListing(value))}</Note>
+      <Note>{failure?.message ?? (value && describeBanStatus(value))}</Note>
       {isAdmin && canChange && (
         <BanControls network={network} id={id} isBanned={isBanned} onChanged={reload} />
       )}
@@ -177,7 +179,7 @@ function describeLink(peer: string, link: TopologyLink): string {
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
-function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {
+function describeBanStatus({ seenAtMs, blacklisted }: PeerInfo): string {
   const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
   if (blacklisted === null) {
     return `${seen}Not banned.`

@@ -10,6 +10,7 @@ import { peerLabel, roomLabel } from './labels.ts'
 import type { Topology, TopologyPeer } from './responses.ts'
 
 const PAGE_SIZE = 100
+/** How far Page Up and Page Down move the selection. */
 const PAGE_KEY_ROWS = 10
 const ROOM_CHARS_MAX = 40
 
@@ -36,6 +37,7 @@ export function PeerList(props: PeerListProps) {
     setShownMax(PAGE_SIZE)
   }
 
+  /** Moves the focus from the search field to the first result. */
   function enterList(event: KeyboardEvent) {
     if (event.key === 'Enter' || event.key === 'ArrowDown') {
       event.preventDefault()
@@ -135,6 +137,7 @@ function indexAfterKey(key: string, current: number, last: number): number | und
   return target === undefined ? undefined : Math.max(0, Math.min(last, target))
 }
 
+/** Returns the peers that match a lower-case query. Those with a name come first. */
 function findPeers(topology: Topology, query: string): TopologyPeer[] {
   function matches(peer: TopologyPeer): boolean {
     const places = [peer.region, describePlace(topology, peer), ...roomNames(topology, peer)]

@@ -76,28 +76,36 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
 
 function Tiles(health: NetworkHealth) {
   const { peers, peerStatus, rooms, meshes, links, traffic, dht, consensus } = health
-  const all = links.direct + links.relay
-  const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
+  const linkCount = links.direct + links.relay
+  const direct = linkCount === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / linkCount)} %`
 
   // The rate is rounded down, so that 100 % means that nothing was lost.
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
 
   const hasAgreements = consensus.decisions > 0 || consensus.participation !== null
-  const others = (['degraded', 'unhealthy', 'disconnected'] as const).map(
+  const otherStatuses = (['degraded', 'unhealthy', 'disconnected'] as const).map(
     (status) => `${count(peerStatus[status])}\u00a0${status}`,
   )
 
   return (
     <dl class="tiles">
       <Tile name="Peers" value={count(peers)} detail={`in ${plural(rooms, 'room')}`} />
-      <Tile name="Healthy peers" value={count(peerStatus.healthy)} detail={others.join(', ')} />
+      <Tile
+        name="Healthy peers"
+        value={count(peerStatus.healthy)}
+        detail={otherStatuses.join(', ')}
+      />
       <Tile
         name="Topic mesh peers"
         value={count(meshes.members)}
         detail={`in ${plural(meshes.groups, 'group')}`}
       />
-      <Tile name="Direct links" value={direct} detail={`${count(links.direct)} of ${count(all)}`} />
+      <Tile
+        name="Direct links"
+        value={direct}
+        detail={`${count(links.direct)} of ${count(linkCount)}`}
+      />
       <Tile
         name="Median latency"
         value={latency(links.medianRttMs)}

@@ -14,12 +14,16 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
-import { type Closure, type SocketSettings, Sockets, type Upgrade } from './sockets.ts'
+import { type Closure, type SocketSettings, Sockets } from './sockets.ts'
+import type { Upgrade } from './upgrade.ts'
 import { answerClose } from './websocket.ts'
 
 export interface CompatState<Saved> {
+  /** What the object itself keeps about this socket, such as the client's id or its topics. */
   saved?: Saved
+  /** The approximate time of the client's last frame. */
   activeAtMs: number
+  /** Identifies the client's token, if it can be revoked. */
   readonly grant?: Grant | undefined
 }
 
@@ -43,8 +47,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    * Rate limits on incoming frames and on their fan-out. Each has one bucket per IP address, or per
    * socket if the address is unknown.
    */
-  readonly #floods: BucketTable
-  readonly #copies: BucketTable
+  readonly #floodBuckets: BucketTable
+  readonly #fanOutBuckets: BucketTable
   readonly #randomBucketNames = new WeakMap<WebSocket, string>()
 
   /** `onLeave` is called when a socket closes, but only if that socket has a saved value. */
@@ -56,7 +60,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     onLeave?: (socket: WebSocket, saved: Saved, closure: Closure) => void,
     network?: string,
   ) {
-    const { objectUnreadMax: unreadMax, silenceMs } = limits
+    const unreadMax = limits.objectUnreadMax
+    const { silenceMs } = limits
     const onClose = (socket: WebSocket, { saved }: CompatState<Saved>, closure: Closure) => {
       if (saved !== undefined) {
         onLeave?.(socket, saved, closure)
@@ -65,8 +70,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
     super(ctx, env, { binding, version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
     this.#limits = limits
-    this.#floods = new BucketTable(limits.socketsMax)
-    this.#copies = new BucketTable(limits.socketsMax)
+    this.#floodBuckets = new BucketTable(limits.socketsMax)
+    this.#fanOutBuckets = new BucketTable(limits.socketsMax)
   }
 
   override admits(caller: SocketCaller): boolean {
@@ -146,14 +151,15 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       this.save(socket)
     }
 
-    // Even where excess frames are only dropped, a flood closes the socket.
+    // Even where excess frames are only dropped, a flood closes the socket. That is why this block
+    // calls `super.exceeded`, which always closes.
     if (limits.dropsExcess) {
       if (length > FLOOD.frameLengthMax) {
         return super.exceeded(socket, 'too-large')
       }
 
       const cost = 1 + length / KIB
-      const flood = this.#floods.take(
+      const flood = this.#floodBuckets.take(
         this.#bucketName(socket),
         FLOOD.rate,
         nowMs,
@@ -200,7 +206,13 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
-    return this.#copies.take(this.#bucketName(from), COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok
+    return this.#fanOutBuckets.take(
+      this.#bucketName(from),
+      COPIES_RATE,
+      Date.now(),
+      WHOLE_BURST,
+      cost,
+    ).ok
   }
 
   override maySend(socket: WebSocket, length: number): boolean {
@@ -241,6 +253,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     answerClose(socket, CLOSE_CODE_BASE + REFUSAL[code], code)
   }
 
+  /** With `dropsExcess`, the offending frame is dropped and the socket stays open. */
   protected override exceeded(socket: WebSocket, code: RefusalCode): false {
     return this.#limits.dropsExcess ? false : super.exceeded(socket, code)
   }
@@ -248,7 +261,13 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   /** Returns the socket's state, or closes the socket if its access has expired. */
   #stateUnlessExpired(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
     const state = this.of(socket)
-    if (state === undefined || nowMs < (this.tagsOf(socket).untilMs ?? Infinity)) {
+    if (state === undefined) {
+      return undefined
+    }
+
+    // On an open edge, access never expires.
+    const { untilMs = Infinity } = this.tagsOf(socket)
+    if (nowMs < untilMs) {
       return state
     }
 
@@ -263,8 +282,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       return known
     }
 
-    const source = crypto.randomUUID()
-    this.#randomBucketNames.set(socket, source)
-    return source
+    const randomName = crypto.randomUUID()
+    this.#randomBucketNames.set(socket, randomName)
+    return randomName
   }
 }

@@ -1,6 +1,9 @@
 // Tracks a room's members and their sockets. Each socket's attachment stores the member's record
 // and a text note that the monitoring feature uses for its metrics, so that both survive
 // hibernation.
+//
+// A member is found by its *address* in the room, which contains the number of its *slot*. Slots
+// are reused, so a lookup by slot may find a later member.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -19,7 +22,8 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
-import type { SocketSettings, Upgrade } from './sockets.ts'
+import type { SocketSettings } from './sockets.ts'
+import type { Upgrade } from './upgrade.ts'
 
 export interface Connection {
   readonly member: Member
@@ -72,7 +76,7 @@ export class Connections implements Members {
   }
 
   at(address: number): Member | undefined {
-    const member = this.#atSlot(slotOf(address))?.member
+    const member = this.#findBySlot(slotOf(address))?.member
     return member?.address === address ? member : undefined
   }
 
@@ -97,10 +101,11 @@ export class Connections implements Members {
     }
   }
 
+  /** Returns the time of the member's last ping, or of its join if that is later. */
   lastPingMs(member: Member): number {
     const connection = this.connectionOf(member)
-    const pinged = connection && this.#ctx.getWebSocketAutoResponseTimestamp(connection.socket)
-    return Math.max(pinged?.getTime() ?? 0, member.joinedAtMs)
+    const pingedAt = connection && this.#ctx.getWebSocketAutoResponseTimestamp(connection.socket)
+    return Math.max(pingedAt?.getTime() ?? 0, member.joinedAtMs)
   }
 
   unreadBytes(member: Member): number {
@@ -112,15 +117,18 @@ export class Connections implements Members {
     return socket && this.sockets.leaseOf(socket)
   }
 
+  /** Returns the frame that announces the member's rights, which is empty on an open edge. */
   accessOf(member: Member): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : accessFrame(member, lease)
   }
 
   maySend(member: Member): boolean {
-    return ((this.leaseOf(member)?.denied ?? 0) & DENIED.send) === 0
+    const deniedRights = this.leaseOf(member)?.denied ?? 0
+    return (deniedRights & DENIED.send) === 0
   }
 
+  /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
   sourceOf(member: Member): string {
     const socket = this.#lastSockets.get(member)
     return (socket && this.sockets.tagsOf(socket).address) ?? ''
@@ -148,12 +156,12 @@ export class Connections implements Members {
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
   add(member: Member, upgrade: Upgrade): Connection {
-    const before = this.connectionOf(member)
-    if (before !== undefined) {
-      this.sockets.remove(before.socket, 'superseded')
+    const previous = this.connectionOf(member)
+    if (previous !== undefined) {
+      this.sockets.remove(previous.socket, 'superseded')
     }
 
-    const connection = this.#connect(member, upgrade.socket)
+    const connection = this.#createConnection(member, upgrade.socket)
     const tags = {
       slot: slotOf(member.address),
       peer: toBase64url(member.peer),
@@ -190,6 +198,7 @@ export class Connections implements Members {
     this.save(connection)
   }
 
+  /** Rebuilds a connection after hibernation, from the attachment that `save` wrote. */
   #restore(attachment: unknown, socket: WebSocket): Connection | undefined {
     const [record, note] = attachment as [record: Uint8Array, note?: string]
     const member = unpackMember(record)
@@ -201,11 +210,11 @@ export class Connections implements Members {
       this.#notes.set(member, note)
     }
 
-    return this.#connect(member, socket)
+    return this.#createConnection(member, socket)
   }
 
   /** After waking, this restores only the socket in that slot. */
-  #atSlot(slot: number): Connection | undefined {
+  #findBySlot(slot: number): Connection | undefined {
     const connection = this.#bySlot.get(slot)
     if (connection !== undefined || this.sockets.isRestored) {
       return connection
@@ -215,7 +224,7 @@ export class Connections implements Members {
     return socket && this.sockets.of(socket)
   }
 
-  #connect(member: Member, socket: WebSocket): Connection {
+  #createConnection(member: Member, socket: WebSocket): Connection {
     const connection = {
       member,
       socket,

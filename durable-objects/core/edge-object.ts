@@ -74,15 +74,15 @@ export async function exportSpans(
   name: string,
   spans: Span[],
 ): Promise<void> {
-  const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers = '' } = settings
-  if (!collector) {
+  const { TRACE_COLLECTOR, TRACE_HEADERS = '' } = settings
+  if (!TRACE_COLLECTOR) {
     return
   }
 
   // Tracing is best effort, so a lost span is ignored.
   const service = { 'service.name': name, 'service.version': VERSION }
   const body = exportRequest(service, spans)
-  await postJson(collector, body, EXPORT_TIMEOUT_MS, parseJsonFields(headers))
+  await postJson(TRACE_COLLECTOR, body, EXPORT_TIMEOUT_MS, parseJsonFields(TRACE_HEADERS))
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {

@@ -23,6 +23,7 @@ export interface ObjectFeature {
   readonly services?: Readonly<
     Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
   >
+  /** Returns the feature's check of which peers may connect to this object, such as a blacklist. */
   admit?(object: ConnectedObject): PeerAdmission
   /**
    * Says whether a grant has been revoked. If it is valid, the feature must call `recheckSockets`
@@ -38,6 +39,7 @@ export interface ObjectFeature {
   attach?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
 }
 
+/** A grant records which user's token admitted a socket. `object` is the one that holds it. */
 export interface GrantQuestion {
   readonly env: ServiceEnv
   readonly network: string
@@ -50,10 +52,12 @@ export interface ObjectPart {
   request?(query: unknown): unknown
 }
 
+/** What a feature may use of an object that clients connect to. */
 export interface ConnectedObject {
   readonly ctx: DurableObjectState
   readonly env: unknown
   readonly network: string
+  /** Closes all sockets of a peer. */
   close(peer: Uint8Array, refusal: Refusal): void
 }
 
@@ -80,8 +84,10 @@ export interface PeerAdmission {
   dropped(peer: Uint8Array, reason: string): void
 }
 
+/** Returns true if this peer is to be banned. There is no lease on an open edge. */
 export type BanTest = (peer: Uint8Array, lease: Pick<Lease, 'user'> | undefined) => boolean
 
+/** What a feature may use of a signaling room. */
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
   /**

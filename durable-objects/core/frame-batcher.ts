@@ -7,9 +7,10 @@
 // timer when events arrive close together, and continues for as long as the timer saves enough
 // messages to be worth its cost.
 //
-// In a large room, sending one frame to everyone occupies the object for milliseconds. Such frames
-// are therefore held back for a moment after each round, and go out together in the next one. A
-// frame for a single member is never held back, and takes that member's held frames with it.
+// In a large room, sending one message to everyone (a *round*) occupies the object for
+// milliseconds. Frames for everyone are therefore held back for a moment after each round, and go
+// out together in the next one. A frame for a single member is never held back, and takes that
+// member's held frames with it.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
@@ -21,16 +22,16 @@ import { sendTo } from './websocket.ts'
  * Events that arrive within this interval of each other suggest that more events are queued. A room
  * with only a few events per second therefore never delays a frame.
  */
-const NEAR_MS = 2
+const CLOSELY_SPACED_MS = 2
 /** The room counts as quiet after this long without an event. */
 const QUIET_AFTER_MS = 10
 /** Minimum number of messages that a timer must save to be worth its cost. */
-const SAVED_MIN = 2
+const MESSAGES_SAVED_MIN = 2
 /**
  * When a timer saves too few messages, we wait for twice as many closely spaced events before
  * trying the next timer. This is the maximum number of events to wait for.
  */
-const NEAR_EVENTS_MAX = 64
+const BACKOFF_EVENTS_MAX = 64
 /**
  * Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after
  * about half this time.
@@ -44,6 +45,11 @@ const PACED_MEMBERS_MIN = 64
  */
 const PAUSE_MS_PER_MEMBER = 0.1
 
+interface SendAllOptions {
+  readonly isLossy?: boolean
+  readonly only?: ((member: Member) => boolean) | undefined
+}
+
 export class FrameBatcher {
   readonly #connections: Connections
   readonly #onOverflow: (connection: Connection) => void
@@ -56,14 +62,14 @@ export class FrameBatcher {
 
   // Batching across events.
   /** True while frames from several events are being combined into one message. */
-  #isGathering = false
+  #isBatchingAcrossEvents = false
   #isTimerSet = false
   /** Number of messages that the current timer has saved, compared to flushing after each event. */
   #messagesSaved = 0
   /** How many closely spaced events must arrive before we try a timer again. */
   #backoffEvents = 1
   /** How many of those events are still missing. */
-  #eventsUntilTry = 1
+  #eventsUntilNextTimer = 1
 
   // Pacing the frames that go to everyone in a large room.
   #pausedUntilMs = 0
@@ -73,6 +79,7 @@ export class FrameBatcher {
   #packedFrames: readonly Uint8Array[] = []
   #packedMessages: readonly Uint8Array[] = []
 
+  /** `onOverflow` is called when a member has so many unread bytes that it must be disconnected. */
   constructor(connections: Connections, onOverflow: (connection: Connection) => void) {
     this.#connections = connections
     this.#onOverflow = onOverflow
@@ -80,16 +87,17 @@ export class FrameBatcher {
 
   /** Call this at the start of each event. */
   begin(nowMs: number): void {
-    const sinceMs = nowMs - this.#eventAtMs
+    const sinceLastEventMs = nowMs - this.#eventAtMs
     this.#eventNumber++
     this.#eventAtMs = nowMs
 
-    if (this.#isGathering) {
-      const isQuiet = sinceMs > QUIET_AFTER_MS && this.#waiting.length === 0
-      this.#isGathering = !isQuiet
-    } else if (sinceMs <= NEAR_MS) {
-      this.#eventsUntilTry--
-      this.#isGathering = this.#eventsUntilTry <= 0
+    // A pause with nothing left to send ends the batching. Enough closely spaced events start it.
+    if (this.#isBatchingAcrossEvents) {
+      const isQuiet = sinceLastEventMs > QUIET_AFTER_MS && this.#waiting.length === 0
+      this.#isBatchingAcrossEvents = !isQuiet
+    } else if (sinceLastEventMs <= CLOSELY_SPACED_MS) {
+      this.#eventsUntilNextTimer--
+      this.#isBatchingAcrossEvents = this.#eventsUntilNextTimer <= 0
     }
   }
 
@@ -121,14 +129,13 @@ export class FrameBatcher {
   }
 
   /**
-   * Sends a frame to every member but `except`. Returns how many members were skipped because they
-   * had too many unread bytes.
+   * Sends a frame to every member but `except`, or to those that `only` selects. A lossy frame
+   * skips the members that have too many unread bytes. Returns how many it skipped.
    */
   sendAll(
     except: Connection | undefined,
     frame: Uint8Array,
-    isLossy: boolean,
-    only?: (member: Member) => boolean,
+    { isLossy = false, only }: SendAllOptions = {},
   ): number {
     const connections = this.#connections.every()
     const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
@@ -142,6 +149,7 @@ export class FrameBatcher {
       if (isLossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) {
         skipped++
       } else if (isHeld) {
+        // The frame is queued without a flush, so it waits for the next round.
         this.#enqueue(connection, frame)
       } else {
         this.send(connection, frame)
@@ -202,7 +210,7 @@ export class FrameBatcher {
     }
 
     const isOverdue = this.#eventAtMs - this.#waitingSinceMs > WAIT_MS_MAX
-    if (!this.#isGathering || isOverdue) {
+    if (!this.#isBatchingAcrossEvents || isOverdue) {
       this.#flushAll()
     } else if (!this.#isTimerSet) {
       this.#isTimerSet = true
@@ -239,9 +247,11 @@ export class FrameBatcher {
     this.#flushAll()
 
     // Keep using timers if this one was worth its cost, and back off if it was not.
-    this.#isGathering = this.#messagesSaved >= SAVED_MIN
-    this.#backoffEvents = this.#isGathering ? 1 : Math.min(this.#backoffEvents * 2, NEAR_EVENTS_MAX)
-    this.#eventsUntilTry = this.#backoffEvents
+    this.#isBatchingAcrossEvents = this.#messagesSaved >= MESSAGES_SAVED_MIN
+    this.#backoffEvents = this.#isBatchingAcrossEvents
+      ? 1
+      : Math.min(this.#backoffEvents * 2, BACKOFF_EVENTS_MAX)
+    this.#eventsUntilNextTimer = this.#backoffEvents
   }
 
   #flushAll(): void {

@@ -1,5 +1,6 @@
-// Asks the feature that can revoke tokens whether a socket's grant is still valid. The same call
-// tells that feature where the socket is, so that a later revocation reaches this object.
+// A grant records which user's token admitted a socket. This class asks the feature that can revoke
+// tokens whether a grant is still valid. The same call tells that feature where the socket is, so
+// that a later revocation reaches this object.
 //
 // An object asks after it has accepted the socket, so a join waits for nothing. A revocation comes
 // either before the question, and decides its answer, or after it, and finds this object listed.
@@ -28,6 +29,7 @@ export class GrantChecks {
       const status = await this.#requestStatus(grant)
       this.#pending.delete(check)
 
+      // Only `valid` can have been overtaken by a revocation, in which case we ask again.
       if (status !== 'valid' || !check.isOutdated) {
         return status
       }

@@ -1,5 +1,6 @@
 // The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge
-// they also renew their leases.
+// they also renew their leases. A *lease* says what a socket's user may do, and until when. Its
+// *grant* identifies the token behind it, if that token can be revoked.
 //
 // Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose
 // lease has ended is closed at the object's next event, before the client can send or receive
@@ -12,13 +13,9 @@
 import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { RENEW_LEASE } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  type SocketOptions,
-  type SocketSettings,
-  Sockets,
-  type Tags,
-  type Upgrade,
-} from './sockets.ts'
+import type { Tags } from './socket-tags.ts'
+import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
+import type { Upgrade } from './upgrade.ts'
 import { answerKeepAlives, sendTo } from './websocket.ts'
 
 export interface LeaseOptions<State> extends SocketOptions<State> {
@@ -51,7 +48,7 @@ export class LeasedSockets<State> extends Sockets<State> {
    * A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not
    * yet known.
    */
-  #nextEndMs = 0
+  #nextExpiryMs = 0
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: LeaseOptions<State>) {
     super(ctx, env, options)
@@ -103,25 +100,28 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.closeExpired()
 
     const [socket] = this.find('leaseId', id)
-    const before = socket && this.#leases.get(socket)
-    if (socket === undefined || before?.peer !== lease.peer) {
+    const current = socket && this.#leases.get(socket)
+    if (socket === undefined || current?.peer !== lease.peer) {
       return true
     }
 
     // What the object has granted this socket was meant for its user, and only that user's
     // revocations reach it. So a thief must not be able to pass it on to another account.
     const { grant } = lease
-    if (grant?.userId !== before.grant?.userId) {
+    if (grant?.userId !== current.grant?.userId) {
       this.close(socket, 'token-expired')
       return true
     }
 
-    if (Date.now() < renewAtMs(before)) {
+    // The renewal has come too early, so we tell the client again when it is due.
+    if (Date.now() < renewAtMs(current)) {
       this.#announceRenewal(socket)
       return true
     }
 
-    if (grant !== undefined && before.isInDoubt) {
+    // After a revocation, the new token must be checked too. If that check fails for any reason,
+    // the lease is left to expire.
+    if (grant !== undefined && current.isInDoubt) {
       const status = await this.grants.statusOf(grant)
       if (status !== 'valid') {
         return status !== 'revoked'
@@ -137,7 +137,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.#replaceLease(socket, startLease(lease))
     this.#announceRenewal(socket)
 
-    const hasAccessChanged = before.user !== lease.user || before.denied !== lease.denied
+    const hasAccessChanged = current.user !== lease.user || current.denied !== lease.denied
     if (hasAccessChanged) {
       this.#options.onAccessChanged?.(state, lease)
     }
@@ -197,11 +197,11 @@ export class LeasedSockets<State> extends Sockets<State> {
    */
   closeExpired(): void {
     const nowMs = Date.now()
-    if (nowMs < this.#nextEndMs) {
+    if (nowMs < this.#nextExpiryMs) {
       return
     }
 
-    this.#nextEndMs = Infinity
+    this.#nextExpiryMs = Infinity
 
     // Either all sockets have leases or none has, so a large room on an open edge needs to restore
     // only one socket here.
@@ -215,7 +215,7 @@ export class LeasedSockets<State> extends Sockets<State> {
       if (untilMs <= nowMs) {
         this.close(socket, isInDoubt ? 'token-expired' : 'lease-ended')
       } else {
-        this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+        this.#nextExpiryMs = Math.min(this.#nextExpiryMs, untilMs)
       }
     }
   }
@@ -224,10 +224,12 @@ export class LeasedSockets<State> extends Sockets<State> {
     return this.#leases.get(socket)?.grant
   }
 
+  /** The lease is stored beside the object's own attachment, so that it survives hibernation. */
   protected override attach(socket: WebSocket, attachment: unknown): void {
     super.attach(socket, [attachment, this.#leases.get(socket)])
   }
 
+  /** Unwraps what `attach` stored, and restores the socket's lease on the way. */
   protected override attachmentOf(socket: WebSocket): unknown {
     const stored = super.attachmentOf(socket)
     if (!Array.isArray(stored)) {
@@ -244,7 +246,7 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   #setLease(socket: WebSocket, lease: ActiveLease): void {
     this.#leases.set(socket, lease)
-    this.#nextEndMs = Math.min(this.#nextEndMs, lease.untilMs)
+    this.#nextExpiryMs = Math.min(this.#nextExpiryMs, lease.untilMs)
   }
 
   #replaceLease(socket: WebSocket, lease: ActiveLease): void {

@@ -41,8 +41,10 @@ export class MetricsReporter {
   readonly everyMs: number
   readonly #send: (state: SourceState, payer?: Payer) => Promise<void>
   readonly #read: () => SourceState
-  #changes = 0
+  #unreportedChanges = 0
+  /** The account of whoever caused the latest change. The next report is charged to it. */
   #payer: Payer
+  /** When the accumulated delay ends. A report may be sent `DELAY_FREE_MS` before that. */
   #delayedUntilMs = 0
   #isSending = false
 
@@ -62,7 +64,7 @@ export class MetricsReporter {
    */
   changed(payer: Payer, weight = 1): void {
     this.#payer = payer
-    this.#changes += weight
+    this.#unreportedChanges += weight
 
     if (this.everyMs > 0 && !this.#isSending) {
       void this.#sendChanges()
@@ -84,7 +86,7 @@ export class MetricsReporter {
     this.#isSending = true
 
     let failures = 0
-    while (this.#changes > 0) {
+    while (this.#unreportedChanges > 0) {
       const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
 
       // Awaiting even when there is no delay lets the event that caused the change finish first.
@@ -92,7 +94,7 @@ export class MetricsReporter {
       await delay
 
       this.#delayNextReport()
-      this.#changes = 0
+      this.#unreportedChanges = 0
 
       try {
         await this.#send(this.#read(), this.#payer)
@@ -106,7 +108,8 @@ export class MetricsReporter {
           break
         }
 
-        this.#changes++
+        // Counting the failure as a change makes the loop send the report again.
+        this.#unreportedChanges++
         this.#delayedUntilMs = Date.now() + DELAY_FREE_MS + retryMs
       }
     }
@@ -117,9 +120,9 @@ export class MetricsReporter {
   /** Adds the delay for the changes in this report to what is left of the earlier delays. */
   #delayNextReport(): void {
     const nowMs = Date.now()
-    const leftMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_FREE_MS)
-    const addedMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+    const remainingMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_FREE_MS)
+    const addedMs = Math.min(this.#unreportedChanges * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
 
-    this.#delayedUntilMs = nowMs + leftMs + addedMs
+    this.#delayedUntilMs = nowMs + remainingMs + addedMs
   }
 }

@@ -75,6 +75,7 @@ export class OrderedCalls<Key, Stub> {
       try {
         return await use(stub)
       } catch (error) {
+        // Another failed call may have replaced the stub already.
         if (this.#stubs.get(key) === stub) {
           this.#stubs.delete(key)
         }

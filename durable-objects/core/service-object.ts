@@ -19,6 +19,7 @@ export const CORE: ObjectFeature = {
 export class ServiceObject extends EdgeObject<unknown> {
   #service: Methods | undefined
 
+  /** Calls a method of the service that this object's name selects. */
   run(method: string, args: readonly unknown[]): unknown {
     const service = this.#getService()
     if (typeof service[method] !== 'function') {

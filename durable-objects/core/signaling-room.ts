@@ -1,6 +1,10 @@
 // The Durable Object behind a signaling room. It feeds socket events to the room's state machine
 // (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
 // sockets' attachments, so the room writes nothing to storage.
+//
+// A *pass* proves a peer's identity to the edge. On a closed edge, each socket also has a *lease*,
+// which says what its user may do and until when. Features such as monitoring follow the room's
+// effects through *observers*.
 
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -35,14 +39,8 @@ import { FrameBatcher } from './frame-batcher.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
 import { SocketObject } from './socket-object.ts'
-import {
-  ABNORMAL_CLOSURE,
-  BAD_REQUEST,
-  BUSY,
-  type Closure,
-  type SocketSettings,
-  type Upgrade,
-} from './sockets.ts'
+import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from './sockets.ts'
+import { BAD_REQUEST, BUSY, type Upgrade } from './upgrade.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 
@@ -64,9 +62,9 @@ export class SignalingRoom extends SocketObject<Settings> {
     super(ctx, env)
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#onClosed(connection, closure),
-      onPeerClosed: (peer) => this.#receive({ kind: 'ban', peer }),
+      onPeerClosed: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
-      onRevoked: (user) => this.#excludeAbsent(user),
+      onRevoked: (user) => this.#banAbsentDevices(user),
     })
 
     this.sockets = this.#connections.sockets
@@ -75,7 +73,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     const isGroup = name.startsWith(roomObjectName(network, GROUP_PREFIX))
     this.#machine = new RoomMachine(this.#connections, readConfig(env), isGroup)
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
-      this.#receive({ kind: 'slowReader', member: connection.member }),
+      this.#dispatch({ kind: 'slowReader', member: connection.member }),
     )
 
     const room = this.#createObservedRoom(network)
@@ -131,10 +129,11 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     const access = lease && accessFrame(join, lease)
-    this.#receive({ kind: 'join', join, access, source: this.#describeSource(upgrade) }, upgrade)
+    this.#dispatch({ kind: 'join', join, access, source: this.#describeSource(upgrade) }, upgrade)
     return undefined
   }
 
+  /** Tells the machine how many more sockets the client's IP address may open, if it is limited. */
   #describeSource({ caller: { address } }: Upgrade): JoinSource | undefined {
     const limit = connectionsMax(this.env)
     if (address === undefined || limit === 0) {
@@ -145,7 +144,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   protected override onRefused({ code }: Refusal): void {
-    this.#observe([{ kind: 'refuseJoin', code }], Date.now())
+    this.#notifyObservers([{ kind: 'refuseJoin', code }], Date.now())
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -157,18 +156,19 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     if (typeof message === 'string') {
-      return this.#receive({ kind: 'text', from: connection.member, length: message.length })
+      return this.#dispatch({ kind: 'text', from: connection.member, length: message.length })
     }
 
-    this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
+    this.#dispatch({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
   }
 
+  /** A closure has a `refusal` if the room ended the socket, and none if the client did. */
   #onClosed({ member }: Connection, closure: Closure): void {
     const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
     if (refusal === undefined) {
-      this.#receive({ kind: 'disconnect', member, code })
+      this.#dispatch({ kind: 'disconnect', member, code })
     } else {
-      this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
+      this.#dispatch({ kind: 'close', member, code: refusal, retryAfterMs })
     }
   }
 
@@ -177,7 +177,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Called by the Worker when it has denied access to an endpoint that tried to reconnect. */
   revoke(endpoint: Endpoint): void {
     this.sockets.closeExpired()
-    this.#receive({ kind: 'refused', endpoint })
+    this.#dispatch({ kind: 'refused', endpoint })
   }
 
   /** Lists the members that have a live socket, in the order in which they connected. */
@@ -210,7 +210,11 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   // ---- the machine ------------------------------------------------------------------------------
 
-  #receive(input: RoomInput, joining?: Upgrade): void {
+  /**
+   * Runs one input through the machine, and performs the effects. For a join, `joining` is the
+   * upgrade that the machine accepts or refuses.
+   */
+  #dispatch(input: RoomInput, joining?: Upgrade): void {
     const nowMs = Date.now()
     this.#batcher.begin(nowMs)
 
@@ -225,7 +229,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#reportToAdmissions(input.from, effects)
     }
 
-    this.#observe(effects, nowMs)
+    this.#notifyObservers(effects, nowMs)
     this.#stayAwake(nowMs)
   }
 
@@ -242,9 +246,10 @@ export class SignalingRoom extends SocketObject<Settings> {
 
       case 'sendAll': {
         const except = effect.except && this.#connections.connectionOf(effect.except)
-        const skipped = this.#batcher.sendAll(except, effect.frame, effect.lossy, effect.only)
+        const options = { isLossy: effect.lossy, only: effect.only }
+        const skipped = this.#batcher.sendAll(except, effect.frame, options)
         if (skipped > 0) {
-          this.#drop('slow-receiver', skipped, nowMs)
+          this.#countDrop('slow-receiver', skipped, nowMs)
         }
 
         return
@@ -278,6 +283,7 @@ export class SignalingRoom extends SocketObject<Settings> {
         return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
 
       case 'remove': {
+        // The slot may be empty already, or belong to a later member.
         const connection = this.#connections.connectionOf(effect.member)
         if (connection?.member !== effect.member) {
           return
@@ -328,7 +334,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     const network = networkOfRoom(this.ctx.id.name ?? '')
-    const answer = await renewedPassFrame(this.env, network, member.peer)
+    const passFrame = await renewedPassFrame(this.env, network, member.peer)
 
     const connection = this.#connections.connectionOf(member)
     if (connection?.member !== member) {
@@ -336,7 +342,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     this.#batcher.begin(Date.now())
-    this.#batcher.send(connection, answer)
+    this.#batcher.send(connection, passFrame)
     this.#batcher.end()
   }
 
@@ -363,21 +369,23 @@ export class SignalingRoom extends SocketObject<Settings> {
    * the new member. This must happen before the join is announced and the roster is sent.
    */
   #announceAccess(joiner: Connection, lease: Lease): void {
-    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
+    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease))
     for (const [socket, { member }] of this.sockets.all) {
-      const known = this.sockets.leaseOf(socket)
-      if (known !== undefined) {
-        this.#batcher.send(joiner, accessFrame(member, known))
+      const memberLease = this.sockets.leaseOf(socket)
+      if (memberLease !== undefined) {
+        this.#batcher.send(joiner, accessFrame(member, memberLease))
       }
     }
   }
 
+  /** Tells everyone that a member's rights have changed with the renewal of its lease. */
   #announceNewAccess(connection: Connection, lease: Lease): void {
     this.#batcher.begin(Date.now())
-    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
+    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease))
     this.#batcher.end()
   }
 
+  /** Bans the matching members, both the connected ones and those that have no socket right now. */
   #banWhere(isBanned: BanTest, refusal: Refusal): void {
     for (const member of [...this.#connections.all()]) {
       if (isBanned(member.peer, this.#connections.leaseOf(member))) {
@@ -389,15 +397,16 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Without this, a removed device could keep its links and its key by dropping its socket. */
-  #excludeAbsent({ userId, peerIds }: RevokedUser): void {
-    this.#banAbsentWhere(
-      (peer, lease) =>
-        peerIds.includes(peerIdText(peer)) || parseJsonFields(lease?.user ?? '')?.userId === userId,
-    )
+  #banAbsentDevices({ userId, peerIds }: RevokedUser): void {
+    this.#banAbsentWhere((peer, lease) => {
+      const isRevokedPeer = peerIds.includes(peerIdText(peer))
+      return isRevokedPeer || parseJsonFields(lease?.user ?? '')?.userId === userId
+    })
   }
 
+  /** A member without a socket has no lease, so the test gets its last `access` frame instead. */
   #banAbsentWhere(isBanned: BanTest): void {
-    this.#receive({
+    this.#dispatch({
       kind: 'banWhere',
       isBanned: (peer, access) => {
         const frame = tryDecode(access)
@@ -431,18 +440,19 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  #observe(effects: readonly RoomEffect[], nowMs: number): void {
+  #notifyObservers(effects: readonly RoomEffect[], nowMs: number): void {
     for (const observer of this.#observers.values()) {
       observer.observe(effects, nowMs)
     }
   }
 
   /** Counts a frame that was dropped outside the state machine. */
-  #drop(reason: DropReason, times: number, nowMs: number): void {
+  #countDrop(reason: DropReason, times: number, nowMs: number): void {
     this.#drops.count(reason, times)
-    this.#observe([{ kind: 'drop', reason, times }], nowMs)
+    this.#notifyObservers([{ kind: 'drop', reason, times }], nowMs)
   }
 
+  /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
   #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
     const observer = this.#observers.get(feature)
@@ -453,7 +463,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       return
     }
 
-    this.#drop(reason, 1, nowMs)
+    this.#countDrop(reason, 1, nowMs)
     this.sockets.admissions.dropped(from.peer, reason)
   }
 }

@@ -6,7 +6,8 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { EdgeObject, tracedFetch } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
-import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets, Upgrade } from './sockets.ts'
+import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets } from './sockets.ts'
+import { Upgrade } from './upgrade.ts'
 
 /** What leased-sockets.ts adds to `Sockets`. */
 interface Leases {
@@ -36,6 +37,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return tracedFetch(this.ctx, this.env, this.className, request, () => this.#open(request))
   }
 
+  /** Checks that the peer is not banned, and then lets the subclass accept or refuse the socket. */
   #open(request: Request): Response | Promise<Response> {
     this.sockets.closeExpired?.()
 
@@ -44,9 +46,9 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 
     // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
     // and then closed if the client is banned.
-    const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
+    const banCheck = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
 
-    return andThen(ban, (refusal) => {
+    return andThen(banCheck, (refusal) => {
       const accepting = refusal ?? this.accept(upgrade)
       return andThen(accepting, (result) => this.#respond(upgrade, result))
     })
@@ -87,6 +89,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return (await this.sockets.renew?.(id, lease)) ?? true
   }
 
+  /** This method and the next are called by the feature that revokes users' tokens. */
   hasSocketsOf(userId: string): boolean {
     return this.sockets.hasSocketsOf(userId)
   }

@@ -16,8 +16,7 @@
 // its clients recover from this as they would from a crash.
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
-import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
+import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
@@ -27,12 +26,14 @@ import {
   type ProtectionSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { Admissions } from './admissions.ts'
 import type { TraceSettings } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
 import { GrantChecks } from './grant-checks.ts'
+import { decodeTags, encodeTags, type Tags } from './socket-tags.ts'
 import { UnreadBytes } from './unread-bytes.ts'
+import type { Upgrade } from './upgrade.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
@@ -73,13 +74,6 @@ export interface Closure {
   readonly wasClean?: boolean
 }
 
-export interface Tags extends Omit<SocketCaller, 'grant'> {
-  readonly version?: number
-  readonly openedAtMs?: number
-  readonly leaseId?: string | undefined
-  readonly [name: string]: string | number | undefined
-}
-
 interface SocketDetails {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
@@ -90,55 +84,9 @@ interface SocketDetails {
   readonly paidUntilMs: Map<Rate, number>
 }
 
-export const BAD_REQUEST: Refusal = { code: 'bad-request', retryAfterMs: 0 }
-export const BUSY: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
 /** The close code of a connection that broke. */
 export const ABNORMAL_CLOSURE = 1006
-const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs', 'payer']
 const SWEEP_EVERY_MS = 1_000
-
-/**
- * An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse.
- */
-export class Upgrade {
-  readonly socket: WebSocket
-  readonly headers: Headers
-  readonly caller: SocketCaller
-  readonly lease: Lease | undefined
-  readonly #client: WebSocket
-
-  constructor({ headers, url }: Request) {
-    const { 0: client, 1: server } = new WebSocketPair()
-    this.#client = client
-    this.socket = server
-    this.headers = headers
-    this.caller = socketCallerOf(url)
-    this.lease = parseLease(headers.get(LEASE_HEADER))
-  }
-
-  /** Returns false for a third-party client. */
-  get isWaypost(): boolean {
-    return this.headers.get('Sec-WebSocket-Protocol') === SUBPROTOCOL
-  }
-
-  /**
-   * Returns the upgrade response. Compression cannot be declined in this response, so a flag in
-   * wrangler.toml disables it.
-   */
-  response(): Response {
-    const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
-    return new Response(null, { status: 101, webSocket: this.#client, headers })
-  }
-
-  /**
-   * Accepts the socket only to close it, because browsers cannot read the body of a refused
-   * upgrade.
-   */
-  refuse({ code, retryAfterMs, detail }: Refusal): void {
-    this.socket.accept()
-    closeWith(this.socket, code, retryAfterMs, detail)
-  }
-}
 
 /** The open sockets of one object, each with a value of type `State`. */
 export class Sockets<State> {
@@ -161,7 +109,7 @@ export class Sockets<State> {
    */
   hasClosedStale = false
   /** True once a restored socket has shown that the sockets are not stale. */
-  #isChecked = false
+  #hasCheckedStaleness = false
   #isRestored = false
   #sweptAtMs = 0
 
@@ -183,11 +131,14 @@ export class Sockets<State> {
     this.grants = new GrantChecks({ env: env as SocketSettings & ServiceEnv, network, object })
   }
 
+  // ---- finding sockets
+
   /** Returns the socket's state, or undefined if the socket has been removed. */
   of(socket: WebSocket): State | undefined {
     return this.#open.get(socket) ?? this.#restore(socket)
   }
 
+  /** Returns all open sockets. After waking, the first call restores every one of them. */
   get all(): ReadonlyMap<WebSocket, State> {
     if (!this.#isRestored) {
       for (const socket of this.held()) {
@@ -222,6 +173,8 @@ export class Sockets<State> {
     return this.#getDetails(socket).tags
   }
 
+  // ---- accepting sockets
+
   /**
    * Call this before `add`, in the same task. It returns false if the caller's address has too many
    * sockets or unread bytes.
@@ -249,6 +202,7 @@ export class Sockets<State> {
       return true
     }
 
+    // A setting of 0 disables the limit.
     const socketsMax = connectionsMax(this.env) || Infinity
     return this.countFrom(address) < socketsMax
   }
@@ -270,11 +224,7 @@ export class Sockets<State> {
       ...tags,
     }
 
-    const encodedTags = Object.entries(allTags)
-      .filter(([, value]) => value !== undefined)
-      .map(([name, value]) => `${name}:${value}`)
-
-    this.ctx.acceptWebSocket(socket, encodedTags)
+    this.ctx.acceptWebSocket(socket, encodeTags(allTags))
     this.attach(socket, attachment)
     this.track(socket, state)
   }
@@ -286,18 +236,20 @@ export class Sockets<State> {
     }
   }
 
+  // ---- limits on what clients send and leave unread
+
   /**
    * Takes tokens from the socket's bucket for this rate limit. Returns false if the bucket has too
    * few tokens.
    */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
     const { paidUntilMs } = this.#getDetails(socket)
-    const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
-    if (paid.ok) {
-      paidUntilMs.set(rate, paid.paidUntilMs)
+    const result = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
+    if (result.ok) {
+      paidUntilMs.set(rate, result.paidUntilMs)
     }
 
-    return paid.ok
+    return result.ok
   }
 
   /**
@@ -341,19 +293,22 @@ export class Sockets<State> {
     return this.maySend(socket, frame.length) && sendTo(socket, frame)
   }
 
+  /** Counts `length` bytes as unread. A client that has too many is treated as a slow reader. */
   maySend(socket: WebSocket, length: number): boolean {
     if (!this.#open.has(socket)) {
       return false
     }
 
     const { address, peer } = this.tagsOf(socket)
-    const hasRoom = this.#unread.add(socket, address ?? peer, length, Date.now())
-    if (!hasRoom) {
+    const isWithinLimit = this.#unread.add(socket, address ?? peer, length, Date.now())
+    if (!isWithinLimit) {
       return this.exceeded(socket, 'slow-reader')
     }
 
     return true
   }
+
+  // ---- closing silent, banned and revoked sockets
 
   /**
    * Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is
@@ -364,13 +319,13 @@ export class Sockets<State> {
     nowMs: number,
     activeAtMs = this.tagsOf(socket).openedAtMs ?? 0,
   ): boolean {
-    const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
-    if (activeAtMs >= sinceMs) {
+    const silentBeforeMs = nowMs - (this.#options.silenceMs ?? Infinity)
+    if (activeAtMs >= silentBeforeMs) {
       return false
     }
 
     const pingedAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0
-    return pingedAtMs < sinceMs
+    return pingedAtMs < silentBeforeMs
   }
 
   /**
@@ -396,7 +351,7 @@ export class Sockets<State> {
   close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
     const state = this.of(socket)
     if (state !== undefined) {
-      this.#end(socket, state, { refusal: code, retryAfterMs })
+      this.#closeAndNotify(socket, state, { refusal: code, retryAfterMs })
     }
   }
 
@@ -441,6 +396,7 @@ export class Sockets<State> {
     return status
   }
 
+  /** Returns the record of the token that admitted the socket. Only subclasses store one. */
   protected grantOf(_socket: WebSocket): Grant | undefined {
     return undefined
   }
@@ -466,13 +422,13 @@ export class Sockets<State> {
     // so we restore the socket here.
     const state = this.of(socket)
     if (state !== undefined) {
-      this.#end(socket, state, { code, wasClean })
+      this.#closeAndNotify(socket, state, { code, wasClean })
     }
 
     answerClose(socket, code, reason)
   }
 
-  // Subclasses override the methods below to handle third-party clients.
+  // ---- access to the platform, which subclasses override to handle third-party clients
 
   protected track(socket: WebSocket, state: State): void {
     this.#open.set(socket, state)
@@ -486,20 +442,13 @@ export class Sockets<State> {
     return this.ctx.getWebSockets(name && `${name}:${value}`)
   }
 
+  /** Counts the sockets of one IP address against its limit. */
   protected countFrom(address: string): number {
     return this.held('address', address).length
   }
 
   protected readTags(socket: WebSocket): Tags {
-    const tags: Record<string, string | number> = {}
-    for (const tag of this.ctx.getTags(socket)) {
-      const colon = tag.indexOf(':')
-      const name = tag.slice(0, colon)
-      const value = tag.slice(colon + 1)
-      tags[name] = NUMERIC_TAGS.includes(name) ? Number(value) : value
-    }
-
-    return tags
+    return decodeTags(this.ctx.getTags(socket))
   }
 
   protected attachmentOf(socket: WebSocket): unknown {
@@ -524,6 +473,8 @@ export class Sockets<State> {
     return false
   }
 
+  // ---- internals
+
   #closeAllAsStale(stale: readonly [WebSocket, State][]): void {
     // Remove all stale sockets first, so that none of them is notified that the others have left.
     for (const [socket] of stale) {
@@ -531,23 +482,24 @@ export class Sockets<State> {
     }
 
     for (const [socket, state] of stale) {
-      this.#end(socket, state, { refusal: 'edge-changed' })
+      this.#closeAndNotify(socket, state, { refusal: 'edge-changed' })
     }
   }
 
-  #end(socket: WebSocket, state: State, closure: Closure): void {
+  #closeAndNotify(socket: WebSocket, state: State, closure: Closure): void {
     this.#options.beforeClose?.(state, closure)
     this.remove(socket, closure.refusal, closure.retryAfterMs)
     this.#options.onClose?.(socket, state, closure)
   }
 
+  /** Rebuilds a socket's state after waking. Returns undefined if it was removed or is stale. */
   #restore(socket: WebSocket): State | undefined {
     const attachment = this.attachmentOf(socket)
     if (attachment === null) {
       return undefined
     }
 
-    if (!this.#isChecked && this.#closeIfStale(socket)) {
+    if (!this.#hasCheckedStaleness && this.#closeIfStale(socket)) {
       return undefined
     }
 
@@ -560,20 +512,25 @@ export class Sockets<State> {
     return state
   }
 
+  /**
+   * A socket is stale if it was admitted under other settings, or has another attachment version.
+   * In that case, this closes every socket that has not been restored, and returns true.
+   */
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
 
     // An application can route sockets directly to its own class, bypassing the edge. Those sockets
     // have no fingerprint, so they cannot be used to detect whether the other sockets are stale.
-    if (fingerprint === undefined && version === this.#options.version) {
+    const hasCurrentVersion = version === this.#options.version
+    if (fingerprint === undefined && hasCurrentVersion) {
       return false
     }
 
     // Keep checking after stale sockets have been found, because the platform does not list sockets
     // that have a pending close event.
-    this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
+    this.#hasCheckedStaleness = fingerprint === this.#fingerprint && hasCurrentVersion
 
-    if (this.#isChecked) {
+    if (this.#hasCheckedStaleness) {
       return false
     }
 

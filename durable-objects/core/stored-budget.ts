@@ -44,9 +44,14 @@ export class StoredBudget implements BudgetService {
     this.#savedAtMs = stored?.savedAtMs ?? 0
   }
 
+  /**
+   * Charges a cost to the payer's budget. If there is enough left, it also grants an `advance`,
+   * from which the caller can pay for later writes without asking again.
+   */
   draw(payer: number, cost: Cost, advance: Amount): Draw {
     const draw = this.#ledger.draw(payer, cost, advance, Date.now())
-    if ('advance' in draw) {
+    const isGranted = 'advance' in draw
+    if (isGranted) {
       this.#save()
     }
 

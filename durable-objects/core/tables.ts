@@ -110,6 +110,7 @@ export class PreparedTables<Statements> {
     this.#tables = new Tables(storage, migrations)
     this.#prepare = prepare
 
+    // If the tables exist, prepare the statements now, so that `read` can return them.
     if (this.#tables.read() !== undefined) {
       this.write()
     }

@@ -28,6 +28,7 @@ const UNREAD_ADDRESS_SHARE = 0.25
 /** Number of sent bytes after which an object recounts the unread bytes of all its sockets. */
 const UNREAD_COUNT_EVERY = 2 * MIB
 
+/** One socket that may have unread bytes. */
 interface Backlog {
   /**
    * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only
@@ -38,6 +39,7 @@ interface Backlog {
   largestFrame: number
 }
 
+/** The sockets of one IP address. Those whose address is unknown share an entry without a name. */
 interface AddressBacklogs {
   readonly name: string | undefined
   /**
@@ -63,7 +65,7 @@ export class UnreadBytes {
   readonly #backlogs = new WeakMap<WebSocket, Backlog>()
   #sentSinceCount = 0
   #countedAtMs = 0
-  #socketMax = UNREAD_MAX
+  #currentSocketMax = UNREAD_MAX
   /** Set while the unread bytes of all sockets exceed `#objectMax`. */
   #fullSinceMs: number | undefined
 
@@ -78,6 +80,7 @@ export class UnreadBytes {
    * too many bytes are already unread.
    */
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
+    // While the object is over its limit, recount whenever time has passed, to notice a recovery.
     const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
     if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) {
       this.#recountAll(nowMs)
@@ -87,8 +90,8 @@ export class UnreadBytes {
       return false
     }
 
-    const backlog = this.#backlogs.get(socket) ?? this.#track(socket, address)
-    if (socket.bufferedAmount > this.#socketMax + backlog.largestFrame) {
+    const backlog = this.#backlogs.get(socket) ?? this.#startTracking(socket, address)
+    if (socket.bufferedAmount > this.#currentSocketMax + backlog.largestFrame) {
       return false
     }
 
@@ -99,6 +102,7 @@ export class UnreadBytes {
     return true
   }
 
+  /** Recounts the address's sockets only if the cheap upper bound suggests that it is needed. */
   isAtAddressLimit(name: string | undefined): boolean {
     const address = name === undefined ? undefined : this.#addresses.get(name)
     if (address === undefined || address.upperBound <= this.#addressMax) {
@@ -108,7 +112,7 @@ export class UnreadBytes {
     return this.#recountAddress(address) > this.#addressMax
   }
 
-  #track(socket: WebSocket, name: string | undefined): Backlog {
+  #startTracking(socket: WebSocket, name: string | undefined): Backlog {
     const address = this.#addresses.get(name) ?? { name, backlogs: new Set(), upperBound: 0 }
     const backlog = { socket: new WeakRef(socket), address, largestFrame: 0 }
     address.backlogs.add(backlog)
@@ -118,6 +122,7 @@ export class UnreadBytes {
     return backlog
   }
 
+  /** Adjusts the limits to the current total, and restarts the object if it stays over its own. */
   #recountAll(nowMs: number): void {
     let sum = 0
     for (const address of this.#addresses.values()) {
@@ -126,7 +131,7 @@ export class UnreadBytes {
 
     this.#sentSinceCount = 0
     this.#countedAtMs = nowMs
-    this.#socketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
+    this.#currentSocketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
 
     if (sum <= this.#objectMax) {
       this.#fullSinceMs = undefined

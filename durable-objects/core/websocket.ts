@@ -47,7 +47,8 @@ export function closeWith(
  * responds. If the client used a close code that a server may not send, we reply with code 1000.
  */
 export function answerClose(socket: WebSocket, code: number, reason: string): void {
-  const isSendable = code === 1000 || (code >= 3000 && code <= 4999)
+  const isApplicationCode = code >= 3000 && code <= 4999
+  const isSendable = code === 1000 || isApplicationCode
   try {
     socket.close(isSendable ? code : 1000, isSendable ? reason : '')
   } catch {

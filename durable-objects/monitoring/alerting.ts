@@ -1,5 +1,5 @@
-// Checks the recent metrics against their thresholds, stores the alerts in the backlog's row, and
-// sends them to the webhook ALERT_URL.
+// Checks the recent metrics against their thresholds, and sends alerts to the webhook ALERT_URL.
+// The alerts are stored in the backlog (backlog.ts), a single row whose writes are rate-limited.
 
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -57,6 +57,7 @@ export class Alerting {
     this.#setAlarm()
   }
 
+  /** Raises an alert for each threshold that the recent metrics exceed. */
   check(nowMs: number): void {
     const lastMinutes = (ms: number) => [
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
@@ -65,16 +66,17 @@ export class Alerting {
 
     // Only the availability alert needs a whole hour of history. Reading a whole hour for every
     // report would use a fifth of the Free plan's row read quota.
-    const isActive = this.#alerts.all.some(
+    const hadAvailabilityAlert = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
-    const hour = isActive || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
+    const hour = hadAvailabilityAlert || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
 
     const exceeded = thresholdAlerts(sumMetrics(recent), hour)
     const alerts = exceeded.map((alert) => ({ ...alert, forMs: ALERT_HOLD_MS }))
     this.raise(alerts, nowMs)
   }
 
+  /** Returns the alerts as GET /network/metrics shows them, newest first. */
   view(nowMs: number) {
     const alerts = this.#alerts.all
       .toReversed()
@@ -86,6 +88,7 @@ export class Alerting {
     return { hasWebhook: this.#webhook !== undefined, alerts }
   }
 
+  /** Handles the object's alarm: sends the notices that are due, and sets the next alarm. */
   async sendDue(): Promise<void> {
     this.#alarm.fired()
 
@@ -109,6 +112,7 @@ export class Alerting {
     this.#setAlarm()
   }
 
+  /** Sets the alarm for the next notice, or for later if `ALARM_RATE` does not allow that time. */
   #setAlarm(): void {
     if (this.#webhook === undefined) {
       return

@@ -33,6 +33,7 @@ export function recordAttempts(
       votes = withVote(votes, attempt, nowMs)
     }
 
+    // Null keeps a pair that works out of the table's partial index.
     const set = {
       reportedAtMs: nowMs,
       rarelyWorkingUntilMs: Math.round(rarelyWorkingUntilMs(votes, nowMs)) || null,

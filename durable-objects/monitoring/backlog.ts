@@ -35,6 +35,7 @@ export type SourceRow = typeof sources.$inferSelect
 
 export class Backlog {
   readonly state = {
+    /** The day to which `spent` applies. */
     day: 0,
     /** The estimated number of row writes that each payer has caused during the day. */
     spent: new Map<number, number>(),
@@ -49,6 +50,7 @@ export class Backlog {
     alerts: [] as Alert[],
     /** The token bucket that limits how often the alarm for alerts is set. */
     alarmsPaidUntilMs: 0,
+    /** The earliest time of the next rate-limited save. */
     nextSaveAtMs: 0,
   }
   readonly #kv: SyncKvStorage
@@ -64,7 +66,8 @@ export class Backlog {
   /**
    * Charges these rows to the payer's allowance. Returns false if the allowance is already used up.
    */
-  allows(payer: Payer, rows: number, nowMs: number): boolean {
+  tryCharge(payer: Payer, rows: number, nowMs: number): boolean {
+    // Reports without a payer are local or already paid for, and are not limited.
     if (payer === undefined) {
       return true
     }
@@ -123,6 +126,7 @@ export class Backlog {
    * Saves the state immediately. The caller is responsible for limiting how often this is called.
    */
   save(): void {
+    // Keep as many of the newest reports as fit into the row.
     let length = 0
     for (const [key, row] of [...this.state.sources].reverse()) {
       length += key.length + JSON.stringify(row).length

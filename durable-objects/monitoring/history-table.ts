@@ -70,6 +70,7 @@ export class HistoryTable {
     // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
     // succeeds too.
     this.#tables.write().transaction(() => {
+      // Hours and days are kept only for the whole deployment, under an empty network name.
       for (const [hourMs, counts] of sumByStep(finished, HOUR_MS)) {
         for (const stepMs of [HOUR_MS, DAY_MS]) {
           this.add({ stepMs, network: '' }, hourMs, counts)
@@ -90,6 +91,7 @@ export class HistoryTable {
    * reports are omitted.
    */
   totals(stepMs: StepMs, fromMs: number, untilMs: number): Map<number, Metrics> {
+    // Rows for hours and days lack the minutes that have not been rolled up yet.
     const unfinished =
       stepMs === MINUTE_MS
         ? []
@@ -112,6 +114,7 @@ export class HistoryTable {
     return query?.orderBy(history.atMs).all() ?? []
   }
 
+  /** Returns the end of the latest hour that has a row, or 0 if none has. */
   #rolledUpUntilMs(): number {
     const query = this.#tables.read()?.select({ atMs: max(history.atMs) })
     const lastHourMs = query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? null

@@ -3,6 +3,10 @@
 // hibernation. Either the report is stored before it is confirmed, or a timer keeps the object
 // awake until the report is stored (backlog.ts). The service never calls another object.
 // docs/decisions/0023-metrics-and-backups.md describes the costs.
+//
+// A report has *gauges*, which describe its source's current state, and may have *counts* of events
+// since the last one. Its rows are charged to a *payer*, the client that caused it. If that payer
+// has no allowance left, the report waits in the *backlog* instead of going into the tables.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -24,12 +28,12 @@ import {
   computeMailStats,
 } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
+import type { ReportedRoom } from '../../protocol/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import {
   buildTopology,
   distinctPeers,
   findPeer,
-  type ReportedRoom,
   roomsOfPeer,
 } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
@@ -65,6 +69,8 @@ const COUNTS_WAIT_MS = 10 * MINUTE_MS
  * go into the deployment's totals.
  */
 const WAITING_NETWORKS_MAX = 8
+/** Counts under this name go only into the deployment's totals. */
+const NO_NETWORK = ''
 
 interface Settings extends ReportSettings {
   readonly ALERT_URL?: string
@@ -78,7 +84,7 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
-  #checkedAtMs = 0
+  #alertsCheckedAtMs = 0
 
   constructor(ctx: DurableObjectState, env: Settings) {
     this.#env = env
@@ -92,26 +98,27 @@ export class MetricsService implements SourceService, MetricsApi {
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
     const rows = 1 + (state.counts ? ROWS_PER_ENTRY : 0)
-    const isAllowed = this.#backlog.allows(payer, rows, nowMs)
-    if (isAllowed) {
+    const isCharged = this.#backlog.tryCharge(payer, rows, nowMs)
+    if (isCharged) {
       this.#sources.put(source, state, nowMs)
     } else {
       this.#sources.defer(source, state, nowMs)
     }
 
     if (state.counts !== undefined) {
-      this.#takeCounts(source.network, state.counts, isAllowed, source.kind)
-    } else if (!isAllowed) {
+      this.#addCounts(source.network, state.counts, isCharged, source.kind)
+    } else if (!isCharged) {
       this.#backlog.saveSoon()
     }
   }
 
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
-    this.#takeCounts('', counts, this.#backlog.allows(payer, ROWS_PER_ENTRY, nowMs))
+    const isCharged = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
+    this.#addCounts(NO_NETWORK, counts, isCharged)
 
     const allowed = attempts.filter((attempt) =>
-      this.#backlog.allows(attempt.payer, ROWS_PER_ENTRY, nowMs),
+      this.#backlog.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
     )
     return recordAttempts(this.#tables, allowed, nowMs)
   }
@@ -128,7 +135,7 @@ export class MetricsService implements SourceService, MetricsApi {
     const nowMs = Date.now()
     const mailboxSum = this.#sources.cachedSum('mailbox', network, nowMs)
     const metrics = {
-      rooms: this.#rooms(network, nowMs),
+      rooms: this.#readRooms(network, nowMs),
       roomSum: this.#sources.sum('room', network, nowMs),
       mailboxSum,
       shardSum: this.#sources.cachedSum('shard', network, nowMs),
@@ -146,17 +153,18 @@ export class MetricsService implements SourceService, MetricsApi {
 
   topology(network: string, limit: number) {
     const nowMs = Date.now()
-    return buildTopology(() => this.#rooms(network, nowMs), limit)
+    return buildTopology(() => this.#readRooms(network, nowMs), limit)
   }
 
   peer(network: string, id: string) {
-    return findPeer(this.#rooms(network, Date.now()), id, Date.now())
+    return findPeer(this.#readRooms(network, Date.now()), id, Date.now())
   }
 
   roomsOf(network: string, id: string) {
-    return roomsOfPeer(this.#rooms(network, Date.now()), id)
+    return roomsOfPeer(this.#readRooms(network, Date.now()), id)
   }
 
+  /** Returns the details of the sources with the highest `size` gauge. */
   largest(kind: SourceKind, network: string, limit: number) {
     const all = [...this.#sources.all(kind, network, Date.now())]
     all.sort((a, b) => (b.gauges.size ?? 0) - (a.gauges.size ?? 0))
@@ -173,7 +181,7 @@ export class MetricsService implements SourceService, MetricsApi {
     let peers = 0
 
     for (const network of this.#sources.networks('room')) {
-      const { regions, unlisted } = distinctPeers(this.#rooms(network, nowMs))
+      const { regions, unlisted } = distinctPeers(this.#readRooms(network, nowMs))
       peers += regions.size + unlisted
     }
 
@@ -183,7 +191,7 @@ export class MetricsService implements SourceService, MetricsApi {
     }
   }
 
-  #rooms(network: string, nowMs: number) {
+  #readRooms(network: string, nowMs: number) {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
   }
 
@@ -191,13 +199,15 @@ export class MetricsService implements SourceService, MetricsApi {
    * Adds counts to the backlog. They move on into the history at once if their payer has allowance
    * left, and all waiting counts do if they are overdue.
    */
-  #takeCounts(network: string, counts: Metrics, isAllowed: boolean, kind?: SourceKind): void {
+  #addCounts(network: string, counts: Metrics, isCharged: boolean, kind?: SourceKind): void {
     const { state } = this.#backlog
     const waiting = state.counts
 
-    const hasOwnEntry = isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
-    const key = hasOwnEntry ? network : ''
-    const hasBacklogChanged = !isAllowed || waiting.has(key)
+    const hasOwnEntry = isCharged || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
+    const key = hasOwnEntry ? network : NO_NETWORK
+
+    // The saved backlog is unaffected if these counts move straight on, and take no others along.
+    const hasBacklogChanged = !isCharged || waiting.has(key)
     waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
 
     const isOverdue = hasBacklogChanged && Date.now() - state.countsTakenAtMs >= COUNTS_WAIT_MS
@@ -206,10 +216,11 @@ export class MetricsService implements SourceService, MetricsApi {
     }
 
     for (const [waitingNetwork, sum] of waiting) {
-      const isPaidFor = isAllowed && waitingNetwork === key
+      const isPaidFor = isCharged && waitingNetwork === key
       if (isOverdue || isPaidFor) {
         waiting.delete(waitingNetwork)
-        this.#addToHistory(waitingNetwork, sum, waitingNetwork === network && kind === 'room')
+        const isFromRoom = waitingNetwork === network && kind === 'room'
+        this.#addToHistory(waitingNetwork, sum, isFromRoom)
       }
     }
 
@@ -218,6 +229,7 @@ export class MetricsService implements SourceService, MetricsApi {
     }
   }
 
+  /** Adds counts to the current minute. A room's counts also refresh that minute's gauges. */
   #addToHistory(network: string, counts: Metrics, isFromRoom: boolean): void {
     const nowMs = Date.now()
     const sample = (gauges: Metrics | null) => {
@@ -225,6 +237,7 @@ export class MetricsService implements SourceService, MetricsApi {
       return shouldRecompute ? this.#sources.sum('room', network, nowMs) : gauges
     }
 
+    // A roll-up happens once an hour, which is also often enough to clean up the other tables.
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)
       pruneAttempts(this.#tables)
@@ -235,11 +248,11 @@ export class MetricsService implements SourceService, MetricsApi {
     // A report that contains errors always triggers a check of the alert thresholds, because the
     // next report may be hours away.
     const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
-    if (!hasErrors && nowMs - this.#checkedAtMs < ALERT_CHECK_MS) {
+    if (!hasErrors && nowMs - this.#alertsCheckedAtMs < ALERT_CHECK_MS) {
       return
     }
 
-    this.#checkedAtMs = nowMs
+    this.#alertsCheckedAtMs = nowMs
     this.#alerting.check(nowMs)
   }
 }

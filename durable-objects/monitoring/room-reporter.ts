@@ -54,6 +54,7 @@ export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #reporter: MetricsReporter
   readonly #monitor: RoomMonitor
+  /** The version of the room's state. It increases with each save. */
   #version = 0
   #savedAtMs = 0
   #isSaveScheduled = false
@@ -67,16 +68,21 @@ export class RoomReporter implements RoomObserver {
     } as const
 
     this.#room = room
-    this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
+    this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#buildReport())
     this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
 
     for (const member of room.members()) {
       this.#restore(member)
     }
 
+    // The room lost its members on waking, without any effect that would trigger a report.
     if (room.hasClosedStale()) {
       this.#reporter.changed(undefined)
     }
+  }
+
+  get #isReportingOff(): boolean {
+    return this.#reporter.everyMs === 0
   }
 
   /** Reads back what `#save` stored in the member's socket. */
@@ -92,6 +98,7 @@ export class RoomReporter implements RoomObserver {
       this.#monitor.conditions.set(member.address, condition)
     }
 
+    // Of all copies of the room's state, only the newest counts.
     if (version <= this.#version) {
       return
     }
@@ -100,6 +107,7 @@ export class RoomReporter implements RoomObserver {
     Object.assign(this.#monitor.state, room)
   }
 
+  /** Handles a member's condition or periodic report. Returns a reason if it is dropped. */
   receive(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
     const condition = tryDecodeCondition(bytes)
     if (condition !== undefined) {
@@ -112,7 +120,7 @@ export class RoomReporter implements RoomObserver {
       return 'malformed'
     }
 
-    if (this.#reporter.everyMs === 0) {
+    if (this.#isReportingOff) {
       return undefined
     }
 
@@ -133,7 +141,7 @@ export class RoomReporter implements RoomObserver {
   }
 
   #receiveCondition(from: Member, condition: Condition, nowMs: number): DropReason | undefined {
-    if (this.#reporter.everyMs === 0) {
+    if (this.#isReportingOff) {
       return undefined
     }
 
@@ -145,33 +153,34 @@ export class RoomReporter implements RoomObserver {
     this.#save(from)
 
     if (outcome === 'changed') {
-      this.#changedBy(from)
+      this.#scheduleReport(from)
     }
 
     return undefined
   }
 
-  #changedBy(member: Member): void {
+  /** The report is charged to this member's budget. */
+  #scheduleReport(member: Member): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
     this.#reporter.changed(this.#room.payerOf(member), weight)
   }
 
   observe(effects: readonly RoomEffect[], nowMs: number): void {
-    if (this.#reporter.everyMs === 0) {
+    if (this.#isReportingOff) {
       return
     }
 
     const { memberCount } = this.#room
-    let changed: Member | undefined
+    let joinedOrLeft: Member | undefined
     let hasCounted = false
 
     for (const effect of effects) {
-      if (this.#count(effect)) {
+      if (this.#countEffect(effect)) {
         hasCounted = true
       }
 
       if (effect.kind === 'accept' || effect.kind === 'remove') {
-        changed = effect.member
+        joinedOrLeft = effect.member
       }
 
       if (effect.kind === 'remove') {
@@ -192,18 +201,18 @@ export class RoomReporter implements RoomObserver {
     // Periodic reports are charged to the first member.
     const isDue = this.#monitor.takeDue(memberCount, nowMs)
     const [firstMember] = isDue ? this.#room.members() : []
-    const cause = changed ?? firstMember
+    const cause = joinedOrLeft ?? firstMember
     if (cause !== undefined) {
-      this.#changedBy(cause)
+      this.#scheduleReport(cause)
     }
 
-    if (hasCounted || changed !== undefined) {
+    if (hasCounted || joinedOrLeft !== undefined) {
       this.#saveSoon(nowMs)
     }
   }
 
   /** Returns true if the effect changed the counts. */
-  #count(effect: RoomEffect): boolean {
+  #countEffect(effect: RoomEffect): boolean {
     const { counts } = this.#monitor.state
 
     switch (effect.kind) {
@@ -234,7 +243,7 @@ export class RoomReporter implements RoomObserver {
     }
   }
 
-  #report(): SourceState {
+  #buildReport(): SourceState {
     const members = [...this.#room.members()].map((member) => {
       const { address, peer, joinedAtMs } = member
       const { userId }: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')

@@ -46,6 +46,7 @@ export class SourceTable {
     this.#backlog = backlog
   }
 
+  /** Stores a report, replacing any deferred one. A report without gauges removes its source. */
   put(id: RowId, state: SourceState, nowMs: number): void {
     if (this.#backlog.state.sources.delete(backlogKey(id))) {
       this.#backlog.saveSoon()
@@ -66,6 +67,7 @@ export class SourceTable {
     const deferred = this.#backlog.state.sources
     deferred.delete(backlogKey(id))
 
+    // A removal needs an entry only if there is a stored row for it to hide.
     const hasRow = () =>
       this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
     if (state.gauges !== undefined || hasRow()) {
@@ -75,6 +77,7 @@ export class SourceTable {
 
   /** Yields the sources that have not expired. */
   *all(kind: RowKind, network: string, nowMs: number) {
+    // The name of the last row read. Every name sorts after the empty string.
     let after: string | undefined = ''
     while (after !== undefined) {
       const where = and(isLive(kind, network, nowMs), gt(sources.name, after))
@@ -86,7 +89,7 @@ export class SourceTable {
       after = page[PAGE_ROWS - 1]?.name
     }
 
-    yield* this.#deferred(kind, network, nowMs)
+    yield* this.#listDeferred(kind, network, nowMs)
   }
 
   /** Returns the networks that may have sources of a kind. */
@@ -110,7 +113,7 @@ export class SourceTable {
     const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
     const rows = [
       ...this.#withoutDeferred(stored, kind, network),
-      ...this.#deferred(kind, network, nowMs),
+      ...this.#listDeferred(kind, network, nowMs),
     ]
 
     const sum: Metrics = { sources: rows.length }
@@ -126,7 +129,7 @@ export class SourceTable {
    * up to `sumCacheMs`.
    */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    for (const { name, gauges } of this.#deferred('sum', network, nowMs)) {
+    for (const { name, gauges } of this.#listDeferred('sum', network, nowMs)) {
       if (name === kind) {
         return gauges
       }
@@ -163,7 +166,7 @@ export class SourceTable {
     )
   }
 
-  #deferred(kind: RowKind, network: string, nowMs: number): SourceRow[] {
+  #listDeferred(kind: RowKind, network: string, nowMs: number): SourceRow[] {
     const all = [...this.#backlog.state.sources.values()]
     return all.filter(
       (row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs,

@@ -103,9 +103,11 @@ export class Alerts {
   }
 }
 
+/** Returns when an alert's next notice is due, or infinity if it needs no more. */
 function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: number): number {
-  const isDone = (notifiedAtMs ?? 0) >= untilMs || nowMs > untilMs + ALERT_REPEAT_MS
-  if (isDone) {
+  const wasEndAnnounced = (notifiedAtMs ?? 0) >= untilMs
+  const isTooOldToRetry = nowMs > untilMs + ALERT_REPEAT_MS
+  if (wasEndAnnounced || isTooOldToRetry) {
     return Number.POSITIVE_INFINITY
   }
 
@@ -113,6 +115,7 @@ function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: nu
     return triedAtMs + ALERT_RETRY_MS
   }
 
+  // The first notice is due at once, and the next one after an hour or when the alert ends.
   return notifiedAtMs === undefined ? sinceMs : Math.min(untilMs, notifiedAtMs + ALERT_REPEAT_MS)
 }
 

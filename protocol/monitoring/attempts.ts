@@ -34,6 +34,7 @@ export interface Attempt {
   readonly payer?: Payer
 }
 
+/** One attempt, which uses up the votes of the address prefixes at both of its ends. */
 export interface Vote {
   readonly prefixes: readonly string[]
   readonly opened: boolean
@@ -52,8 +53,8 @@ export function attemptPairKey({ ends }: Attempt): string {
 }
 
 /**
- * Returns the kinds of attempt that each provider's clients should skip, in the format of
- * `attemptKind`.
+ * Returns the kinds of attempt that each provider's clients should skip. A kind consists of the
+ * client's own NAT type, and the peer's provider and NAT type, as in `attemptKind`.
  */
 export function kindsByProvider(
   pairs: readonly string[],
@@ -108,6 +109,7 @@ export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): num
     return 0
   }
 
+  // All weights decay alike, so the success rate stays the same until the total is too small.
   return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / RARELY_WORKING_ATTEMPTS_MIN)
 }
 

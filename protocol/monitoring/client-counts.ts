@@ -21,17 +21,22 @@ const PATH_SECONDS_MAX = 86_400
 
 export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
   const { delivered, failed, counts = {} } = report
+  // Both counts are scaled down together, which keeps the success rate.
   const scale = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
   addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
   addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
+
+  // `lossy` here and `interrupted` below count the affected reports. Alerts need several of them.
   addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
 
+  // `watchedMs` is the time that the report covers.
   const watchedMs = cappedCount(counts, 'watchedMs')
   const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
   addMetric(sum, `watchedMs ${region}`, watchedMs)
   addMetric(sum, `offlineMs ${region}`, offlineMs)
   addMetric(sum, `interrupted ${region}`, offlineMs > 0 ? 1 : 0)
 
+  // How often a link left each path, and how long those links had been on it.
   for (const path of ['direct', 'relay'] as const) {
     const ended = cappedCount(counts, `${path}Ended`)
     const seconds = Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0)

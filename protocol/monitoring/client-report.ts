@@ -50,7 +50,8 @@ export const CONSENSUS_COUNTS = ['ballots', 'votes', 'decisions', 'decisionMs'] 
 
 /**
  * The counters that a client reports about itself. They are identified by their index, so add new
- * names at the end.
+ * names at the end. `watchedMs` is the time that the report covers. `directEnded` counts the links
+ * that left a direct path, and `directSeconds` their time on it. The same goes for the relay.
  */
 const CLIENT_COUNTS = [
   'watchedMs',
@@ -96,6 +97,7 @@ export interface ClientReport {
   readonly links: readonly ReportedLink[]
 }
 
+// The bits of a report's first byte.
 const NATIVE = 1
 const HAS_COUNTS = 2
 const HAS_TELEMETRY = 4

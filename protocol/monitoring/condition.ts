@@ -27,6 +27,7 @@ export interface Observations {
 }
 
 interface HealthLimits {
+  /** The lowest fraction of messages that must be delivered. The other two limits are maximums. */
   readonly success: number
   readonly roundTripMs: number
   readonly loss: number
@@ -97,7 +98,7 @@ export function evaluateCondition(observations: Observations): Condition {
   return { status: isWithin(DEGRADED, observations) ? 'degraded' : 'unhealthy', queueDepth }
 }
 
-function differs(sent: Condition, current: Condition): boolean {
+function hasChanged(sent: Condition, current: Condition): boolean {
   const depth = totalDepth(sent.queueDepth)
   const change = Math.abs(totalDepth(current.queueDepth) - depth)
   return sent.status !== current.status || change > depth * BACKLOG_CHANGE
@@ -107,6 +108,7 @@ function differs(sent: Condition, current: Condition): boolean {
 export class ConditionUpdates {
   /** The condition that was last sent to the edge. */
   #sent = NORMAL
+  /** The state of the token bucket that limits how often conditions are sent. */
   #paidUntilMs = FULL
 
   /**
@@ -119,17 +121,17 @@ export class ConditionUpdates {
     everyMs: number,
     nowMs: number,
   ): 'send' | 'wait' | 'unchanged' {
-    const isDue = differs(this.#sent, current) || (repeat && differs(NORMAL, current))
-    if (!isDue) {
+    const needsRepeating = repeat && hasChanged(NORMAL, current)
+    if (!needsRepeating && !hasChanged(this.#sent, current)) {
       return 'unchanged'
     }
 
-    const paid = take(this.#paidUntilMs, conditionRate(everyMs), 1, nowMs)
-    if (!paid.ok) {
+    const token = take(this.#paidUntilMs, conditionRate(everyMs), 1, nowMs)
+    if (!token.ok) {
       return 'wait'
     }
 
-    this.#paidUntilMs = paid.paidUntilMs
+    this.#paidUntilMs = token.paidUntilMs
     this.#sent = current
     return 'send'
   }

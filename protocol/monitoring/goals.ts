@@ -13,7 +13,13 @@ import {
 } from './metrics.ts'
 
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
-const THRESHOLDS = { edgeRttMs: 150, errors: 0.01, availability: 0.999, loss: 0.01, split: 0.1 }
+const ALERT_THRESHOLDS = {
+  edgeRttMs: 150,
+  errors: 0.01,
+  availability: 0.999,
+  loss: 0.01,
+  split: 0.1,
+}
 /**
  * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed
  * requests, reports of lost messages, partitioned rooms, or clients interrupted within one minute.
@@ -37,6 +43,7 @@ export interface Goal {
   readonly needsCloudflare: boolean
 }
 
+/** The result of comparing the metrics with one goal. */
 interface Finding {
   readonly value: string
   readonly isMet: boolean
@@ -47,6 +54,7 @@ interface Check {
   readonly goal: string
   readonly advice: string
   readonly needsCloudflare?: boolean
+  /** Returns undefined if there are no samples. */
   find(metrics: Metrics): Finding | undefined
 }
 
@@ -182,7 +190,8 @@ function checkErrors(metrics: Metrics): Finding | undefined {
   return {
     value,
     isMet: share < GOALS.errors,
-    isAlarming: share >= THRESHOLDS.errors && readCount(metrics, 'errors') >= ALERT_EVENTS_MIN,
+    isAlarming:
+      share >= ALERT_THRESHOLDS.errors && readCount(metrics, 'errors') >= ALERT_EVENTS_MIN,
   }
 }
 
@@ -209,7 +218,7 @@ function checkEdgeLatency(metrics: Metrics): Finding | undefined {
   return {
     value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
     isMet: worst.ms < GOALS.edgeRttMs,
-    isAlarming: worst.hasEnoughSamples && worst.ms >= THRESHOLDS.edgeRttMs,
+    isAlarming: worst.hasEnoughSamples && worst.ms >= ALERT_THRESHOLDS.edgeRttMs,
   }
 }
 
@@ -242,17 +251,18 @@ function checkAvailability(metrics: Metrics): Finding | undefined {
   return {
     value: `Clients could reach an edge ${percent(share)} of the time`,
     isMet: share >= GOALS.availability,
-    isAlarming: share < THRESHOLDS.availability,
+    isAlarming: share < ALERT_THRESHOLDS.availability,
   }
 }
 
+/** Judges by the worst region. A region that would raise an alert comes before any other. */
 function checkLoss(metrics: Metrics): Finding | undefined {
   const regions = listRegions(metrics).flatMap((region) => {
     const share = computeRates(metrics, region).loss
     const hasEnoughSamples = readCount(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
     return share === null
       ? []
-      : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
+      : [{ region, share, isAlarming: hasEnoughSamples && share >= ALERT_THRESHOLDS.loss }]
   })
 
   const [worst] = regions.sort((a, b) => trueFirst(a.isAlarming, b.isAlarming) || b.share - a.share)
@@ -262,8 +272,8 @@ function checkLoss(metrics: Metrics): Finding | undefined {
 
   const failed = readCount(metrics, 'undelivered', worst.region)
   const all = failed + readCount(metrics, 'delivered', worst.region)
-  const where =
-    regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
+  const hasRegions = regions.length > 1 || worst.region !== 'unknown'
+  const where = hasRegions ? inRegion('worst', worst.region) : ''
 
   return {
     value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
@@ -283,6 +293,6 @@ function checkPartitions(metrics: Metrics): Finding | undefined {
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
     isMet: split === 0,
-    isAlarming: share >= THRESHOLDS.split && split >= ALERT_EVENTS_MIN,
+    isAlarming: share >= ALERT_THRESHOLDS.split && split >= ALERT_EVENTS_MIN,
   }
 }

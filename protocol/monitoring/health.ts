@@ -9,7 +9,8 @@ import { MAIL_REFUSALS } from '../mail/frames.ts'
 import { DEGRADED, HEALTHY, SUCCESS_MESSAGES_MIN, totalDepth } from './condition.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { fractionOrNull, listCounts, listLabels, readCount, readPercentile } from './metrics.ts'
-import { distinctPeers, type ReportedRoom } from './topology.ts'
+import type { ReportedRoom } from './room-detail.ts'
+import { distinctPeers } from './topology.ts'
 
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof STATUSES)[number]
@@ -66,10 +67,12 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
   const counts = sumMetrics(recent.map((minute) => minute.counts))
   const { peers, peerStatus, peersByRegion, unlisted } = countPeers(network.rooms, nowMs)
 
-  const { sources: rooms = 0, size: members = 0, oneSided = 0 } = roomSum
+  const rooms = roomSum.sources ?? 0
+  const members = roomSum.size ?? 0
+  const peersPerMember = members === 0 ? 1 : peers / members
   const links = {
     ...summarizeLinks(roomSum),
-    oneSided,
+    oneSided: roomSum.oneSided ?? 0,
     p95RttMs: readPercentile(roomSum, 'linkRtt', 0.95).ms,
   }
 
@@ -80,8 +83,9 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
   const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
 
   const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
-  const { dropped = 0, dhtGets: gets = 0, dhtFound: found = 0, dhtPuts: puts = 0 } = counts
-  const top = (kind: string) =>
+  const { dropped = 0, dhtGets = 0, dhtFound = 0, dhtPuts = 0 } = counts
+  const dhtRequests = { gets: dhtGets, found: dhtFound, puts: dhtPuts }
+  const mostFrequent = (kind: string) =>
     Object.fromEntries(listCounts(counts, kind).slice(0, REFUSALS_SHOWN))
 
   return {
@@ -101,8 +105,8 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
       successRate: successRate(deliveries),
     },
     regions: peersByRegion,
-    refusals: top('refused'),
-    dht: { shards, splits, records, bytes, gets, found, puts, refusals: top('dhtRefused') },
+    refusals: mostFrequent('refused'),
+    dht: { shards, splits, records, bytes, ...dhtRequests, refusals: mostFrequent('dhtRefused') },
     backlog: computeBacklog(roomSum),
     consensus: summarizeConsensus(counts),
     mail: {
@@ -110,11 +114,14 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
       messages: readCount(mailboxSum, 'depth'),
       bytes: readCount(mailboxSum, 'bytes'),
     },
-    history: buildHistory(network, members === 0 ? 1 : peers / members, everyMs, nowMs),
+    history: buildHistory(network, peersPerMember, everyMs, nowMs),
   }
 }
 
-/** Counts the distinct peers, in total, by status and by region. */
+/**
+ * Counts the distinct peers, in total, by status and by region. `unlisted` is the number of members
+ * that large rooms have counted without listing their ids.
+ */
 function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
   const { regions, statuses, unlisted } = distinctPeers(rooms, nowMs)
 
@@ -177,6 +184,7 @@ function buildHistory(
     const isWithin = (ms: number) => (minute: Minute) =>
       minute.atMs <= atMs && minute.atMs > atMs - ms
 
+    // A minute without a sample uses the latest earlier one, unless its rooms would have expired.
     const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
     const isCurrentMinute = atMs + MINUTE_MS > nowMs
     const gauges = isCurrentMinute ? roomSum : stored
@@ -196,6 +204,7 @@ function buildHistory(
   return points
 }
 
+/** The measurements from which a network's status is derived. */
 export interface Evidence {
   readonly hasReports: boolean
   readonly delivered: number
@@ -215,7 +224,9 @@ export function evaluateHealth(evidence: Evidence): {
   }
 
   const success = successRate(evidence) ?? 1
-  const isSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS || (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
+  const isMedianSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS
+  const isTailSlow = (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
+  const isSlow = isMedianSlow || isTailSlow
   const reasons = [describeDelivery(evidence), describeLatency(evidence, isSlow)]
 
   if (success < DEGRADED.success) {

@@ -3,14 +3,15 @@
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import { addRoundTrip } from './metrics.ts'
-import type { RoomDetail } from './topology.ts'
+import type { RoomDetail } from './room-detail.ts'
 
 /** The number of breadth-first searches used to estimate a room's diameter. */
 const DIAMETER_SEARCHES = 8
 
 /**
  * Describes the links of a room and the shape of its graph. A link that only one end reported is
- * counted as `oneSided` and left out of all other metrics.
+ * counted as `oneSided` and left out of all other metrics. The shape, which is the diameter or a
+ * partition, is included only `withShape`.
  */
 export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
   const metrics: Metrics = {}
@@ -26,14 +27,17 @@ export function linkMetrics({ members, links }: RoomDetail, withShape = true): M
     neighbours[a]?.push(b)
     neighbours[b]?.push(a)
 
-    const regions = [members[a]?.[1], members[b]?.[1]].sort().join('/')
+    const [, regionA] = members[a] ?? []
+    const [, regionB] = members[b] ?? []
+    const regions = [regionA, regionB].sort().join('/')
     if (rttMs !== null) {
       addRoundTrip(metrics, 'linkRtt', regions, rttMs)
     }
   }
 
   // A member without links may not have reported yet, so it does not prove a partition.
-  if (!withShape || neighbours.length < 2 || neighbours.some((list) => list.length === 0)) {
+  const isEveryoneLinked = neighbours.length >= 2 && neighbours.every((list) => list.length > 0)
+  if (!withShape || !isEveryoneLinked) {
     return metrics
   }
 

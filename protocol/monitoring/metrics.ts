@@ -1,4 +1,5 @@
-// Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts).
+// Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts). A metric's name is its
+// *kind*, optionally followed by a space and a *label*, as in `requests weur`.
 //
 // Round-trip times are stored as a histogram, because histograms can be summed and percentiles
 // cannot. Each bucket is 25% wider than the previous one, so a percentile is within 12.5% of its
@@ -45,7 +46,7 @@ export function listCounts(metrics: Metrics, kind: string): [label: string, coun
   return Object.entries(metrics)
     .filter(([name]) => name.startsWith(`${kind} `))
     .map(([name, count]): [string, number] => [name.slice(kind.length + 1), count])
-    .sort((a, b) => b[1] - a[1])
+    .sort(([, a], [, b]) => b - a)
 }
 
 /** Returns the value for one label, or the sum over all labels of that kind. */

@@ -5,13 +5,15 @@
 // after a reporting period has passed. Counts are attached only once per period and when the room
 // empties, because they make the service write a second row. Rooms hibernate between events, so all
 // state is plain JSON, which the host stores in socket attachments.
+//
+// A member's *condition* is its own view of its health and its backlog. A *group* is a hidden room
+// in which some peers of a topic meet, and an *outside link* leads from there to another group.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import type { LinkQuality } from '../core/link/link-meter.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
 import { addClientCounts } from './client-counts.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
@@ -19,21 +21,15 @@ import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from 
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { linkMetrics } from './link-metrics.ts'
+import { type MemberLink, mergeLinks } from './merge-links.ts'
+import type { OutsideLink, PeerFacts, RegionName, RoomDetail } from './room-detail.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
-import {
-  type Link,
-  type OutsideLink,
-  type PeerFacts,
-  type RegionName,
-  type RoomDetail,
-  shorterRoundTrip,
-} from './topology.ts'
 
 /**
  * A client's report is dropped if less than this fraction of the reporting period has passed since
  * its previous report. Honest clients wait at least 0.75 periods.
  */
-const REPORT_EARLIEST = 0.5
+const REPORT_INTERVAL_MIN_PERIODS = 0.5
 /** A client's links and condition are dropped if it has not repeated them for this many periods. */
 const LINK_LIFETIME_PERIODS = 3
 /** A client's queue counts as at most this long, which is the limit of ten links. */
@@ -44,12 +40,6 @@ const OUTSIDE_LINKS_MAX = 2_000
  * Maximum number of members that a room's report lists by id. Further members are only counted.
  */
 export const LISTED_MEMBERS_MAX = 2_000
-/**
- * A room lists at most this many links, and the quality of fewer still, so that its report always
- * fits into one row.
- */
-const LISTED_LINKS_MAX = 24_000
-const LINK_QUALITIES_MAX = 2_000
 /**
  * The total length of the user ids in a report, as JSON. It is enough for 2,000 UUIDs. Further
  * members are listed without their user ids.
@@ -66,17 +56,10 @@ export interface MonitoredMember {
   readonly userId?: string | undefined
 }
 
-/** This is a tuple to save space, because a socket's attachment is small. */
-type MemberLink = readonly [
-  address: number,
-  isDirect: boolean,
-  rttMs: number | null,
-  quality?: LinkQuality,
-]
-
 /** The last report of a member. */
 export interface MemberState {
   readonly atMs: number
+  /** True if all of the member's cryptography uses native implementations. */
   readonly native: boolean
   /** The sum of all reports since the member joined. */
   readonly traffic: Metrics
@@ -95,7 +78,9 @@ export interface RoomState {
   countsSentAtMs: number
   /** True once there has been a moment at which every member had reported. */
   wasComplete: boolean
+  /** The events that have not been sent to the metrics service yet. */
   counts: Metrics
+  /** The peers that recently lost their connection, and until when each counts as disconnected. */
   lost?: NonNullable<RoomDetail['lost']>
 }
 
@@ -144,7 +129,7 @@ export class RoomMonitor {
     outsideLinks: readonly ReportedOutsideLink[] = [],
   ): boolean {
     const before = this.members.get(address)
-    if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) {
+    if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_INTERVAL_MIN_PERIODS) {
       return false
     }
 
@@ -176,8 +161,8 @@ export class RoomMonitor {
 
     // Twice the client's burst, because the network can bunch its messages.
     const { perSecond, burst } = conditionRate(this.#everyMs)
-    const paid = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
-    if (!paid.ok) {
+    const token = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
+    if (!token.ok) {
       return 'rate-limited'
     }
 
@@ -188,7 +173,12 @@ export class RoomMonitor {
       queueDepth[priority] = Math.min(condition.queueDepth[priority], QUEUE_DEPTH_MAX)
     }
 
-    this.conditions.set(address, { status, queueDepth, atMs: nowMs, paidUntilMs: paid.paidUntilMs })
+    this.conditions.set(address, {
+      status,
+      queueDepth,
+      atMs: nowMs,
+      paidUntilMs: token.paidUntilMs,
+    })
 
     const known = before ?? NORMAL
     const hasChanged =
@@ -241,13 +231,16 @@ export class RoomMonitor {
   /** Returns the room's report, and resets the counts that it contains. */
   report(all: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
-    const detail = this.#describe(all, nowMs)
+    const detail = this.#buildDetail(all, nowMs)
 
     // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
     const links = linkMetrics(detail, !this.#isGroup)
 
+    // An empty room has no socket in which to keep its counts, so it must send them now.
+    const areCountsDue = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
+
     let counts: Metrics | undefined
-    if (all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs) {
+    if (areCountsDue) {
       counts = addMetrics(state.counts, links)
       state.counts = {}
       state.countsSentAtMs = nowMs
@@ -266,16 +259,20 @@ export class RoomMonitor {
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
-  #describe(all: readonly MonitoredMember[], nowMs: number): RoomDetail {
+  #buildDetail(all: readonly MonitoredMember[], nowMs: number): RoomDetail {
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
     const detail = {
       size: all.length,
       members: this.#listMembers(listed, nowMs),
-      links: this.#mergeLinks(listed, nowMs),
+      links: mergeLinks(
+        listed.map(({ address }) => ({ address, links: this.#currentLinks(address, nowMs) })),
+      ),
       lost: this.state.lost ?? [],
     }
 
-    return this.#isGroup ? { ...detail, outsideLinks: this.#outsideLinks(listed, nowMs) } : detail
+    return this.#isGroup
+      ? { ...detail, outsideLinks: this.#listOutsideLinks(listed, nowMs) }
+      : detail
   }
 
   #listMembers(listed: readonly MonitoredMember[], nowMs: number): RoomDetail['members'] {
@@ -335,14 +332,21 @@ export class RoomMonitor {
     return gauges
   }
 
+  /** Returns the links of a member's last report, unless that report is stale. */
+  #currentLinks(address: number, nowMs: number): readonly MemberLink[] {
+    const report = this.members.get(address)
+    return report === undefined || this.#isStale(report.atMs, nowMs) ? [] : report.links
+  }
+
   /** Only the metrics service can match the two ends of these links, which are in two groups. */
-  #outsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
+  #listOutsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
     const links = listed.flatMap(({ address }, member) => {
-      const { atMs = -Infinity, outsideLinks = [] } = this.members.get(address) ?? {}
-      if (this.#isStale(atMs, nowMs)) {
+      const report = this.members.get(address)
+      if (report === undefined || this.#isStale(report.atMs, nowMs)) {
         return []
       }
 
+      const { outsideLinks = [] } = report
       return outsideLinks.map(({ peer, direct, roundTripMs = null }): OutsideLink => {
         return { member, peer, path: direct ? 'direct' : 'relay', rttMs: roundTripMs }
       })
@@ -350,65 +354,4 @@ export class RoomMonitor {
 
     return links.slice(0, OUTSIDE_LINKS_MAX)
   }
-
-  /**
-   * Merges the reports from both ends of each link. A link counts as relayed if either end says so.
-   * The shorter of the two round-trip times is used, so that a single peer cannot make a link look
-   * slow.
-   */
-  #mergeLinks(listed: readonly MonitoredMember[], nowMs: number): Link[] {
-    const indexByAddress = new Map(listed.map(({ address }, index) => [address, index]))
-    const merged = new Map<number, Link>()
-
-    for (const [from, { address }] of listed.entries()) {
-      const report = this.members.get(address)
-      if (report === undefined || this.#isStale(report.atMs, nowMs)) {
-        continue
-      }
-
-      // Duplicate links are removed, because a member that reported a link twice would otherwise
-      // appear to be both of its ends.
-      const distinct = new Map(report.links.map((link) => [link[0], link]))
-      for (const [other, isDirect, rttMs, ownQuality] of distinct.values()) {
-        const to = indexByAddress.get(other)
-        if (to === undefined || to === from) {
-          continue
-        }
-
-        const a = Math.min(from, to)
-        const b = Math.max(from, to)
-        const key = a * LISTED_MEMBERS_MAX + b
-
-        // The other end's report of this link, if we have come across it already.
-        const first = merged.get(key)
-        const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
-
-        const path = isDirect ? firstPath : 'relay'
-        const bestMs = shorterRoundTrip(rttMs, firstRttMs)
-        const isOneSided = first === undefined
-        const quality =
-          merged.size < LINK_QUALITIES_MAX ? mergeQuality(ownQuality, firstQuality) : {}
-        merged.set(key, [a, b, path, bestMs, isOneSided, quality])
-      }
-    }
-
-    return [...merged.values()].slice(0, LISTED_LINKS_MAX)
-  }
-}
-
-/** Each end measures its own direction, and a link is only as good as its worse direction. */
-function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuality {
-  const worse = {
-    jitterMs: Math.max,
-    loss: Math.max,
-    bandwidthKbps: Math.min,
-    reliability: Math.min,
-  }
-
-  const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
-    const known = [one[name], other[name]].filter((value) => value !== undefined)
-    return known.length === 0 ? [] : [[name, worse[name](...known)]]
-  })
-
-  return Object.fromEntries(entries)
 }

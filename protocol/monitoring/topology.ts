@@ -3,98 +3,23 @@
 // so that sample is fair, and it is the same in every response.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
-import { addMetrics, type Metrics } from '../core/edge/metrics.ts'
-import type { Region } from '../core/edge/regions.ts'
+import { addMetrics } from '../core/edge/metrics.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { EMPTY_QUEUES, type QueueDepth } from './condition.ts'
+import { EMPTY_QUEUES } from './condition.ts'
+import {
+  type Path,
+  PEER_STATUSES,
+  type PeerFacts,
+  type PeerStatus,
+  type RegionName,
+  type ReportedMember,
+  type ReportedRoom,
+  type RoomDetail,
+  shorterRoundTrip,
+} from './room-detail.ts'
 
 /** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
 export const TOPOLOGY_LINKS_MAX = 20_000
-
-export type RegionName = Region | 'unknown'
-export type Path = 'direct' | 'relay'
-
-/**
- * A peer with several endpoints or rooms has the first of these statuses that applies to any of
- * them.
- */
-export const PEER_STATUSES = [
-  'unhealthy',
-  'degraded',
-  'healthy',
-  'unknown',
-  'disconnected',
-] as const
-export type PeerStatus = (typeof PEER_STATUSES)[number]
-
-/**
- * `traffic` counts what the peer has reported since it joined. Each field is absent if it is
- * unknown.
- */
-export interface PeerFacts {
-  status?: PeerStatus
-  traffic?: Metrics
-  /** Absent unless the peer has a backlog. */
-  queueDepth?: QueueDepth
-  /** The user that the peer's token names. Only administrators may see it. */
-  userId?: string
-}
-
-/**
- * `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has
- * reported the link.
- */
-export type Link = readonly [
-  a: number,
-  b: number,
-  path: Path,
-  rttMs: number | null,
-  oneSided: boolean,
-  quality?: LinkQuality,
-]
-
-/** One end of a link between two groups of a topic. `member` is the index of the reporter. */
-export interface OutsideLink {
-  readonly member: number
-  readonly peer: string
-  readonly path: Path
-  readonly rttMs: number | null
-}
-
-/**
- * `native` is true if all of the peer's cryptography uses native implementations. It is null until
- * the peer has reported.
- */
-type ReportedMember = readonly [
-  id: string,
-  region: RegionName,
-  sinceMs: number,
-  native: boolean | null,
-  facts?: PeerFacts,
-]
-
-/**
- * What a room reports besides its gauges. It uses tuples, because a large room has thousands of
- * links.
- */
-export interface RoomDetail {
-  /** The total number of members, including those that are not listed. */
-  readonly size: number
-  readonly members: readonly ReportedMember[]
-  readonly links: readonly Link[]
-  readonly outsideLinks?: readonly OutsideLink[]
-  /**
-   * Peers that recently lost their connection to the room, each with the time until which it counts
-   * as disconnected.
-   */
-  readonly lost?: readonly (readonly [id: string, untilMs: number])[]
-}
-
-export interface ReportedRoom {
-  readonly name: string
-  readonly reportedAtMs: number
-  readonly detail: RoomDetail
-}
 
 type TopologyPeer = {
   id: string
@@ -110,15 +35,6 @@ export interface Topology {
   readonly peers: (TopologyPeer & PeerFacts)[]
   readonly rooms: { id: number; name: string; members: number; region: RegionName }[]
   readonly links: (TopologyLink & LinkQuality)[]
-}
-
-/** Returns the shorter of two round-trip times, either of which may be unknown. */
-export function shorterRoundTrip(oneMs: number | null, otherMs: number | null): number | null {
-  if (oneMs === null || otherMs === null) {
-    return oneMs ?? otherMs
-  }
-
-  return Math.min(oneMs, otherMs)
 }
 
 /** Returns the status that comes first in `PEER_STATUSES`. */
@@ -152,6 +68,7 @@ function addFacts(peer: PeerFacts, { status, traffic, queueDepth, userId }: Peer
   }
 }
 
+/** A link between two groups, which are the hidden rooms in which the peers of a topic meet. */
 interface GroupLink {
   readonly from: string
   readonly to: string
@@ -177,6 +94,7 @@ class LinksBetweenGroups {
       if (first === undefined) {
         this.#links.set(key, { from, to, path, rttMs, oneSided: true })
       } else if (first.from === to) {
+        // This is the other end's report, which confirms the link.
         this.#links.set(key, {
           ...first,
           path: path === 'direct' ? first.path : 'relay',
@@ -251,6 +169,7 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
     unlisted += detail.size - detail.members.length
 
     for (const [id, region, , , facts] of detail.members) {
+      // A known region takes precedence over an unknown one.
       if (region !== 'unknown' || !regions.has(id)) {
         regions.set(id, region)
       }
@@ -298,7 +217,8 @@ export function buildTopology(readRooms: () => Iterable<ReportedRoom>, limit: nu
     rooms.push({ id: roomId, name, members: detail.size, region: commonRegion(detail.members) })
 
     for (const [memberIndex, member] of detail.members.entries()) {
-      const peer = peers[peerIndexes[memberIndex] ?? -1]
+      const peerIndex = peerIndexes[memberIndex]
+      const peer = peerIndex === undefined ? undefined : peers[peerIndex]
       if (peer !== undefined) {
         addMembership(peer, roomId, member)
       }
@@ -359,6 +279,7 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
       facts.status ??= 'disconnected'
     }
 
+    // The peer may be in this room with several endpoints.
     for (const [memberId, , , , memberFacts] of detail.members) {
       if (memberId === id) {
         addFacts(facts, memberFacts)
@@ -388,9 +309,11 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
     }
   }
 
+  const isInAnyRoom = peer.seenAtMs !== null
   for (const { from, to, ...link } of betweenGroups) {
     const other = from === id ? to : from
-    if (peer.seenAtMs !== null && !peer.links.some((known) => known.peer === other)) {
+    const isAlreadyListed = peer.links.some((known) => known.peer === other)
+    if (isInAnyRoom && !isAlreadyListed) {
       peer.links.push({ peer: other, ...link })
     }
   }

@@ -36,17 +36,20 @@ export function rangeView(
   everyMs: number,
   { nowMs, peers }: { readonly nowMs: number; readonly peers: number },
 ) {
-  const { stepMs, points: length } = RANGES[range]
+  const { stepMs } = RANGES[range]
+  const stepCount = RANGES[range].points
 
-  // Clients report once per period, so the number of clients is averaged over at least one period.
+  // Each client reports how long it has been running (`watchedMs`). The sum of those times, divided
+  // by the length of an interval, is the average number of clients in it. Clients report once per
+  // period, so the interval must be at least that long.
   const averagedSteps = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
-  const watched = Array.from({ length }, (_, step) =>
+  const watchedMsByStep = Array.from({ length: stepCount }, (_, step) =>
     readCount(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),
   )
-  const points = watched.map((_, step) => {
+  const points = watchedMsByStep.map((_, step) => {
     const atMs = fromMs + step * stepMs
     const spanMs = Math.min(averagedSteps, step + 1) * stepMs
-    const watchedMs = watched
+    const watchedMs = watchedMsByStep
       .slice(Math.max(0, step + 1 - averagedSteps), step + 1)
       .reduce((sum, ms) => sum + ms)
 

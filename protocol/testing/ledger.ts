@@ -79,7 +79,8 @@ export interface Meters extends Usage, Readonly<Totals> {
 
 export class Ledger {
   limits: Partial<Usage> = {}
-  readonly #by = mapCounters((): Record<string, number> => ({}))
+  readonly #amountsByLabel = mapCounters((): Record<string, number> => ({}))
+  /** The usage that counts against the daily limits. Unlike the meters, it survives `reset`. */
   #today = mapCounters(() => 0)
   #day = 0
 
@@ -88,7 +89,7 @@ export class Ledger {
       return
     }
 
-    this.#by[counter][label] = (this.#by[counter][label] ?? 0) + amount
+    this.#amountsByLabel[counter][label] = (this.#amountsByLabel[counter][label] ?? 0) + amount
     this.#totalsOfDay(nowMs)[counter] += amount
   }
 
@@ -104,20 +105,21 @@ export class Ledger {
 
   meters(): Meters {
     const totals = mapCounters((counter) =>
-      Object.values(this.#by[counter]).reduce((a, b) => a + b, 0),
+      Object.values(this.#amountsByLabel[counter]).reduce((a, b) => a + b, 0),
     )
-    return { ...totals, ...toUsage(totals), by: this.#by }
+    return { ...totals, ...toUsage(totals), by: this.#amountsByLabel }
   }
 
   /** Starts a new measurement. Today's earlier usage still counts against the limits. */
   reset(): void {
     for (const counter of COUNTERS) {
       if (counter !== 'storedBytes') {
-        this.#by[counter] = {}
+        this.#amountsByLabel[counter] = {}
       }
     }
   }
 
+  /** Starts from zero on a new day, except for the stored bytes. */
   #totalsOfDay(nowMs: number): Totals {
     const day = Math.floor(nowMs / DAY_MS)
     if (day !== this.#day) {

@@ -7,6 +7,7 @@ import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
 import { computeBacklog } from '../../protocol/monitoring/health.ts'
+import type { RoomDetail } from '../../protocol/monitoring/room-detail.ts'
 import {
   LISTED_MEMBERS_MAX,
   type MonitoredMember,
@@ -16,7 +17,6 @@ import {
   buildTopology,
   distinctPeers,
   findPeer,
-  type RoomDetail,
   roomsOfPeer,
 } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'

@@ -1,4 +1,5 @@
-// The keys and state that the Worker needs to issue and check passes. Deriving the keys takes
+// The keys and state that the Worker needs to issue and check passes, with which peers prove their
+// identity. The *ring* holds the keys of the current and the previous secret. Deriving them takes
 // several hashes, so they are cached until the secrets change.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
@@ -21,6 +22,7 @@ export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
   /** Returns the current proof-of-work difficulty, plus any `extra` bits for a busy address. */
   readonly bits: (nowMs: number, extra?: number) => number
+  /** Measures how many passes this isolate issues per second. */
   readonly load: PassLoad
   /**
    * Returns false while many peers are requesting passes, in which case every pass requires proof

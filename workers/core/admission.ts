@@ -39,7 +39,7 @@ export interface Caller {
   readonly token: string | undefined
 }
 
-const PASS_CODES = {
+const PASS_ERROR_CODES = {
   malformed: 'pass-malformed',
   expired: 'pass-expired',
   spent: 'pass-expired',
@@ -48,14 +48,14 @@ const PASS_CODES = {
   'wrong-key': 'pass-foreign',
 } as const satisfies Partial<Record<AdmissionRefusal, RefusalCode>>
 
-const PASS_ERRORS = {
+const PASS_ERROR_MESSAGES = {
   'pass-malformed': 'the Authorization header has no valid pass; get one from POST /v1/passes',
   'pass-expired': 'the pass has expired; get a new one from POST /v1/passes',
   'pass-forged': 'the pass was not issued by this edge; get a new one from POST /v1/passes',
   'pass-foreign': 'the pass is for another network or peer',
 } as const
 
-type PassErrorCode = keyof typeof PASS_ERRORS
+type PassErrorCode = keyof typeof PASS_ERROR_MESSAGES
 
 /** The lengths of a pass request in base64url. */
 const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].map((bytes) =>
@@ -63,15 +63,17 @@ const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].
 )
 
 function toPassErrorCode(refusal: AdmissionRefusal): PassErrorCode {
-  return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
+  return refusal in PASS_ERROR_CODES
+    ? PASS_ERROR_CODES[refusal as keyof typeof PASS_ERROR_CODES]
+    : 'pass-malformed'
 }
 
 function passRefusal(code: PassErrorCode): HttpRefusal {
   if (code === 'pass-foreign') {
-    return [403, code, PASS_ERRORS[code]]
+    return [403, code, PASS_ERROR_MESSAGES[code]]
   }
 
-  return [401, code, PASS_ERRORS[code], BEARER]
+  return [401, code, PASS_ERROR_MESSAGES[code], BEARER]
 }
 
 /**
@@ -124,6 +126,8 @@ export async function issuePass(
   const { origin } = new URL(c.req.url)
   const address = limitedAddress(c.req.raw, env)
 
+  // A request without proof of work is accepted if the edge demands none at all, or if the load is
+  // low and the address has a free pass left.
   const takeFree = () =>
     context.bits(nowMs) === 0 || (context.isCalm(nowMs) && takeFreePass(env, address, nowMs))
   const bitsMin = minProofOfWorkBits(c)
@@ -165,6 +169,7 @@ export async function authenticateSocket(
   const session = await sessionOf(hash, join.peer, join.session)
   c.set('join', { ...join, session })
 
+  // A new client sends its pass request in place of a pass, which saves it a round trip.
   const isPassRequest = PASS_REQUEST_LENGTHS.includes(pass.length)
   if (!isPassRequest) {
     return authenticate(c, pass, token, join.peer)
@@ -206,7 +211,7 @@ async function issueFirstPass(
   // The refusal includes a fresh challenge, so that the client can retry without another round
   // trip.
   const { challenge } = await passChallenge(c)
-  return [401, code, PASS_ERRORS[code], { detail: challenge }]
+  return [401, code, PASS_ERROR_MESSAGES[code], { detail: challenge }]
 }
 
 /**

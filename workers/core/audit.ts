@@ -34,6 +34,7 @@ const recordedReads = new BoundedMap<string, number>(256)
 
 const auditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
 
+/** Records a write before it runs. Identical reads are recorded at most once in each interval. */
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const { access, query = {} } = c.get('route') ?? {}
   const declared = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(query, name))
@@ -63,6 +64,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
       recordedReads.set(key, atMs)
     })
 
+  // Only admin routes wait for the entry. The others must also work while the log is unreachable.
   if (access === 'admin') {
     await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
   } else {

@@ -7,6 +7,7 @@ import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress, splitAddress } from './middleware/client-address.ts'
 
+/** The number of budgets that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
 
 /**
@@ -16,6 +17,7 @@ const ACCOUNTS_PER_RANGE = 8
  */
 export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const payer = await payerOfRequest(c.req.raw, c.env, userId)
+  // The reserve lets a user recover from a theft even after the thief has used up the budget.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
@@ -43,6 +45,7 @@ function accountNameFor(address: string): string {
     return `payer at ${range}`
   }
 
+  // The high byte of the subnet identifies the /56, and its lowest bit picks one of two accounts.
   const home = subnet >> 8
   const account = (home + (subnet % 2)) % ACCOUNTS_PER_RANGE
   return `payer at ${range} ${account}`

@@ -140,6 +140,7 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
     const { env } = c
     const validSettings = findProblem(env) === undefined ? settings(env) : undefined
     const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
+    // The last matching path is the route's own, because the middleware is registered first.
     const pattern = routePath(c, -1)
     const route = routes[`${method} ${pattern}`]
 
@@ -147,6 +148,7 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
       setSocketRefusal(c.req.raw, route.socketRefusal)
     }
 
+    // The rehearsal at startup (warm-up.ts) must not look like a request, or reach the application.
     if (!isRehearsal(c)) {
       isolate() // The first request sets the isolate's start time.
       if (authorize !== undefined) {
@@ -214,6 +216,7 @@ function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
   return firstRefusal(c.get('features'), (feature) => feature.filter?.(c))
 }
 
+/** Turns an error that a handler threw into a refusal. Unexpected errors reveal no details. */
 function errorResponse(error: Error, c: EdgeContext): Response {
   const quota = quotaProblemOf(error)
   if (quota !== undefined) {
@@ -301,6 +304,7 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
   return refusal ?? checkBody(c, route)
 }
 
+/** The network comes from the standard `network` parameter, or else from the route's own rule. */
 function requestedNetwork(c: EdgeContext, route: Route): string | undefined {
   if (route.query?.network === networkName) {
     return c.req.query('network') ?? DEFAULT_NETWORK

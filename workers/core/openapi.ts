@@ -114,6 +114,7 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     return { $ref: `#/components/schemas/${title}` }
   }
 
+  // `JSON.stringify` calls its replacer for every nested value, which saves us a tree walk.
   const pathsWithReferences = JSON.parse(JSON.stringify(paths, extractTitled))
   return {
     openapi: '3.1.0',
@@ -227,6 +228,7 @@ function describeResponses(successes: Route['responses'], errors: readonly Error
     responses[status] = describeResponse(success)
   }
 
+  // Several checks can share a status, so their codes are merged into one response.
   const entries = errors.flatMap((codes) => Object.entries(codes))
   for (const [status, group] of Map.groupBy(entries, ([status]) => status)) {
     const codes = new Set(group.flatMap(([, codes]) => codes))

@@ -54,7 +54,7 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
 }
 
 /** These codes have several causes, so a socket's close reason includes the message. */
-const AMBIGUOUS: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misconfigured']
+const AMBIGUOUS_CODES: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misconfigured']
 
 /**
  * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close`
@@ -69,6 +69,7 @@ export function setSocketRefusal(request: Request, style: SocketRefusal): void {
   socketRefusals.set(request, style)
 }
 
+/** Returns the refusal in the form that the caller can read: as JSON, or through a socket. */
 export function refuse(
   c: Context,
   ...[status, code, message, options = {}]: HttpRefusal
@@ -78,7 +79,8 @@ export function refuse(
   const style = socketRefusals.get(c.req.raw)
   if (isUpgrade(c.req.raw) && style !== 'status') {
     const socketCode = toSocketCode(code)
-    const needsMessage = style !== undefined || AMBIGUOUS.includes(socketCode)
+    const isThirdParty = style !== undefined
+    const needsMessage = isThirdParty || AMBIGUOUS_CODES.includes(socketCode)
     return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, needsMessage ? message : detail)
   }
 
@@ -158,6 +160,7 @@ export function refuseUpgrade(
   return response
 }
 
+/** Thrown when the edge cannot work until its operator changes the configuration. */
 export class Misconfigured extends Error {
   override readonly name = 'Misconfigured'
 }

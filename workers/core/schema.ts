@@ -16,12 +16,12 @@ export interface Schema<T = unknown> {
 export type TypeOf<S> = S extends Schema<infer T> ? T : never
 
 type Fields = Readonly<Record<string, Schema>>
-type Optional<F extends Fields> = {
+type OptionalNames<F extends Fields> = {
   [Name in keyof F]: F[Name] extends { optional: true } ? Name : never
 }[keyof F]
 type ObjectOf<F extends Fields> = {
-  readonly [Name in Exclude<keyof F, Optional<F>>]: TypeOf<F[Name]>
-} & { readonly [Name in Optional<F>]?: TypeOf<F[Name]> }
+  readonly [Name in Exclude<keyof F, OptionalNames<F>>]: TypeOf<F[Name]>
+} & { readonly [Name in OptionalNames<F>]?: TypeOf<F[Name]> }
 
 /** Describes a schema for readers of /openapi.json. */
 export function described<S extends Schema>(description: string, schema: S): S {
@@ -117,6 +117,7 @@ export const base64url = text({ pattern: '^[\\w-]*$' })
  */
 export function base64urlOf(bytes: number): Schema<string> {
   const fullCharacters = Math.floor((bytes * 4) / 3)
+  // One or two leftover bytes end in a character of which only two or four bits are used.
   const lastCharacter = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
 
   return text({

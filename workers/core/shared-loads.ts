@@ -45,6 +45,7 @@ export class SharedLoads<T> {
    * called more often than a healthy one.
    */
   async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
+    // A new entry is stored before it is loaded, so that concurrent requests wait for this load.
     let entry = this.#entries.get(key)
     if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
       entry = { atMs: Date.now() }

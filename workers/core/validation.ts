@@ -124,6 +124,7 @@ export async function readBody(
   bytesMax = REQUEST_BYTES_MAX,
 ): Promise<Uint8Array | Response> {
   const expectedBytes = Number(c.req.header('Content-Length') ?? bytesMax)
+  // The result is the body, an error if the upload broke off, or undefined if it is too large.
   const arriving = readStream(openBody(c.req.raw), bytesMax).catch(
     (cause) => new Error(String(cause)),
   )
@@ -167,6 +168,7 @@ function openBody({ body, headers }: Request): ByteStream | null {
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
 }
 
+/** `values` has one text for each time that the parameter occurs. A missing parameter is valid. */
 function findParameterProblem(
   schema: Schema,
   values: readonly string[],

@@ -35,19 +35,21 @@ interface Worker {
 }
 
 /** The name of the room and of its network. */
-const NAME = 'warm-up'
+const REHEARSAL_NAME = 'warm-up'
 /**
  * This address is reserved for documentation. Without an address, the join would skip the code of
  * the rate limits.
  */
 const HEADERS = { Upgrade: 'websocket', 'CF-Connecting-IP': '2001:db8::1' }
-const SETTINGS = { PASS_SECRET: 'A'.repeat(43), NETWORKS: NAME, REPORT_EVERY_MS: '0' }
-const OBJECTS = { getByName: () => ({ fetch: async () => new Response(null, { status: 204 }) }) }
-const CONTEXT = { waitUntil() {} } as unknown as ExecutionContext
+const SETTINGS = { PASS_SECRET: 'A'.repeat(43), NETWORKS: REHEARSAL_NAME, REPORT_EVERY_MS: '0' }
+const STAND_IN_NAMESPACE = {
+  getByName: () => ({ fetch: async () => new Response(null, { status: 204 }) }),
+}
+const REHEARSAL_CONTEXT = { waitUntil() {} } as unknown as ExecutionContext
 
 const zeros = (length: number) => new Uint8Array(length)
 
-export const isRehearsal = (c: EdgeContext) => c.executionCtx === CONTEXT
+export const isRehearsal = (c: EdgeContext) => c.executionCtx === REHEARSAL_CONTEXT
 
 /** Starts the rehearsal, unless the isolate has already started. */
 export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
@@ -75,7 +77,7 @@ async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[
 /** Rejects unless the join reaches the room. */
 async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
   const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
-  const standIns = Object.fromEntries(bindings.map((name) => [name, OBJECTS]))
+  const standIns = Object.fromEntries(bindings.map((name) => [name, STAND_IN_NAMESPACE]))
   const env = { ...SETTINGS, ...standIns } as unknown as Env
   const { hash, ring } = await passCheck(env)
 
@@ -89,14 +91,17 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   } as const
 
   const claims = { subject: join.peer, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
-  const pass = await mintPass(hash, ring.current, NAME, claims)
+  const pass = await mintPass(hash, ring.current, REHEARSAL_NAME, claims)
   const offered = joinSubprotocols(join, pass)
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
-  const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
+  const request = new Request(
+    `http://localhost/v1/rooms/${REHEARSAL_NAME}?network=${REHEARSAL_NAME}`,
+    { headers },
+  )
 
   await rehearsePassRequest(new Context<Edge>(request, { env }), features)
 
-  const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)
+  const { status } = await worker.fetch(request, env, REHEARSAL_CONTEXT).finally(resetCounters)
   if (status !== 204) {
     throw new Error(`the join did not reach its room, and ended with status ${status}`)
   }
@@ -111,7 +116,7 @@ async function rehearsePassRequest(
   features: readonly EdgeFeature[],
 ): Promise<void> {
   c.set('features', features)
-  c.set('network', NAME)
+  c.set('network', REHEARSAL_NAME)
 
   for (const length of [EPHEMERAL_PASS_REQUEST_BYTES, PASS_REQUEST_BYTES]) {
     const passRequest = fromBase64url(toBase64url(zeros(length))) as Uint8Array

@@ -4,7 +4,8 @@
 //
 // The edge gives each endpoint a signed ticket that names its provider and address prefix. A client
 // passes its ticket to the peer, and the peer includes that ticket when it reports the attempt. As
-// a result, neither end can claim a different provider, or vote on behalf of many networks.
+// a result, neither end can claim a different provider, or vote on behalf of many networks. A
+// ticket is bound to `tab`, the connection id of its endpoint.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -32,6 +33,7 @@ const ATTEMPT_REPORT_BYTES_MAX = 512
 /** How long a ticket is accepted in reports. */
 const TICKET_VALID_HOURS = 24
 
+/** Where on the internet an endpoint is: its provider, and a hash of its address prefix. */
 type Origin = Omit<AttemptEnd, 'nat'>
 
 const PREFIX_BYTES = 3
@@ -138,9 +140,9 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 }
 
 async function reportAttempt(c: EdgeContext): Promise<Response> {
-  const { nat, opened, peer: other } = c.get('body') as s.TypeOf<typeof Report>
-  const peer = await readTicket(c, other.ticket, other.tab)
-  if (!peer) {
+  const { nat, opened, peer } = c.get('body') as s.TypeOf<typeof Report>
+  const peerOrigin = await readTicket(c, peer.ticket, peer.tab)
+  if (!peerOrigin) {
     return refuse(
       c,
       400,
@@ -149,18 +151,18 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
     )
   }
 
-  const own = await getOrigin(c)
-  if (own !== undefined && reportPeriodMs(c.env) > 0) {
+  const ownOrigin = await getOrigin(c)
+  if (ownOrigin !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)
     const { waiting } = directAttempts
 
     // Reports from a single address prefix must not be able to fill the buffer.
-    const fromSamePrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
+    const fromSamePrefix = waiting.filter(({ ends }) => ends[0].prefix === ownOrigin.prefix).length
     if (waiting.length < ATTEMPTS_WAITING_MAX && fromSamePrefix < ATTEMPT_REPORTS_MAX) {
       waiting.push({
         ends: [
-          { ...own, nat },
-          { ...peer, nat: other.nat },
+          { ...ownOrigin, nat },
+          { ...peerOrigin, nat: peer.nat },
         ],
         opened,
         payer,

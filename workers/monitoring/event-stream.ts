@@ -71,7 +71,7 @@ const WATCH_EVERY_MIN_MS = 1_000
 /** Maximum number of peers whose joins and leaves a stream reports. */
 const WATCH_PEERS_MAX = 500
 
-const EVENTS = `${WHO_SEES}
+const EVENTS_DESCRIPTION = `${WHO_SEES}
 
 The edge checks for changes every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
 browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
@@ -87,7 +87,7 @@ export const eventRoutes: Routes = {
   'GET /network/events': {
     summary: 'Follow the changes of a network as server-sent events',
     access: 'viewerIfClosed',
-    description: EVENTS,
+    description: EVENTS_DESCRIPTION,
     query: { network: s.networkName },
     responses: { 200: { description: 'The stream', content: { 'text/event-stream': s.text() } } },
     errors: ADMIN_ERRORS,
@@ -101,18 +101,18 @@ async function networkEvents(c: EdgeContext): Promise<Response> {
     return maySee
   }
 
-  const counted = countStream(c)
-  if ('retryAfterMs' in counted) {
+  const admission = countStream(c)
+  if ('retryAfterMs' in admission) {
     return refuse(
       c,
       429,
       'rate-limited',
       'too many event streams from this address; try again later',
-      counted,
+      admission,
     )
   }
 
-  return c.body(watch({ c, maySee }, counted.release), 200, {
+  return c.body(createEventStream({ c, maySee }, admission.release), 200, {
     'Content-Type': 'text/event-stream; charset=utf-8',
     'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
   })
@@ -128,11 +128,14 @@ interface Snapshot {
   readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
   /** Each peer's region, keyed by PeerId. */
   readonly peers: ReadonlyMap<string, string>
-  readonly listed: ReadonlyMap<string, Listing>
+  readonly bans: ReadonlyMap<string, Listing>
 }
 
 /** Returns a stream that polls for changes only while the client is reading. */
-function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uint8Array> {
+function createEventStream(
+  watched: WatchedNetwork,
+  release: () => void,
+): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder()
   const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
   const endAtMs = Date.now() + WATCH_FOR_MS
@@ -194,7 +197,7 @@ async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   return {
     health: { network, ...health },
     peers: new Map(peers.map(({ id, region }) => [id, region])),
-    listed: new Map(listings.map((listing) => [listing.id as string, listing])),
+    bans: new Map(listings.map((listing) => [listing.id as string, listing])),
   }
 }
 
@@ -203,6 +206,7 @@ interface Change {
   readonly data: unknown
 }
 
+/** Returns the events that lead from one snapshot to the next. The first yields only `health`. */
 function listChanges(previous: Snapshot | undefined, current: Snapshot): readonly Change[] {
   if (previous === undefined) {
     return [{ event: 'health', data: current.health }]
@@ -223,11 +227,11 @@ function listChanges(previous: Snapshot | undefined, current: Snapshot): readonl
     changes.push({ event: 'peer-left', data: { id, region } })
   }
 
-  for (const [, listing] of entriesNotIn(current.listed, previous.listed)) {
+  for (const [, listing] of entriesNotIn(current.bans, previous.bans)) {
     changes.push({ event: 'blacklisted', data: listing })
   }
 
-  for (const [id] of entriesNotIn(previous.listed, current.listed)) {
+  for (const [id] of entriesNotIn(previous.bans, current.bans)) {
     changes.push({ event: 'unblacklisted', data: { id } })
   }
 

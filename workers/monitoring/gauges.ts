@@ -16,7 +16,7 @@ interface Sample {
 
 interface Gauge {
   readonly help: string
-  /** Returns a single value, or any number of labelled ones. */
+  /** Returns a single value, or any number of labelled ones. An empty list means no data. */
   read(status: NetworkStatus): number | readonly Sample[]
 }
 

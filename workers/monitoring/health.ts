@@ -125,7 +125,7 @@ const Health = s.object(
   'NetworkHealth',
 )
 
-const flow = {
+const messageCounts = {
   depth: s.count,
   accepted: s.count,
   delivered: s.count,
@@ -135,16 +135,17 @@ const flow = {
 const MailStats = s.object({
   mailboxes: s.count,
   total: s.object({
-    ...flow,
+    ...messageCounts,
     bytes: s.count,
     oldestAgeMs: s.nullable(
       s.described('A lower bound. Mailboxes report only the hour of arrival', s.ms),
     ),
     oldestAgeMsMax: s.nullable(s.ms),
+    // Messages that were sent again after the mailbox had already accepted them.
     known: s.count,
     refused: s.count,
   }),
-  priorities: s.perPriority(s.object(flow)),
+  priorities: s.perPriority(s.object(messageCounts)),
   refused: s.object(
     Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, s.count])) as Record<
       MailRefusal,

@@ -31,9 +31,12 @@ export const FLUSH_AFTER_MS = 20_000
  * Requests to these paths are counted, but do not trigger a report. If they did, merely monitoring
  * an idle edge would write rows.
  */
-const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
+const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
-/** Shared by all requests of this isolate. */
+/**
+ * The attempts at direct connections that clients have reported since the last flush, and the kinds
+ * of attempt that they should skip. Shared by all requests of this isolate.
+ */
 export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsByProvider([]) }
 /** When the next report is due, or 0 if there is nothing to report. */
 let flushAtMs = 0
@@ -49,6 +52,7 @@ export function raiseAlert(
   context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
 }
 
+/** Counts a response, and schedules a report unless one is pending. */
 export function countExchange({ request, response, env, context }: Exchange): void {
   const { counts } = unreported
   const region = regionOf(request) || 'unknown'
@@ -73,11 +77,13 @@ export function countExchange({ request, response, env, context }: Exchange): vo
 
   // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a
   // new one.
-  if (Date.now() <= flushAtMs || MONITORING.test(request.url)) {
+  const isFlushPending = Date.now() <= flushAtMs
+  if (isFlushPending || MONITORING_URL.test(request.url)) {
     return
   }
 
   const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
+  // A period of 0 disables reporting.
   if (waitMs === 0) {
     return
   }
@@ -89,6 +95,8 @@ export function countExchange({ request, response, env, context }: Exchange): vo
     // The report is charged to the request that scheduled it. Determining that request's payer
     // fails only if the edge's settings are invalid.
     const payer = await payerOfRequest(request, env).catch(() => NOBODY)
+
+    // An operator's request may have sent the report early.
     if (flushAtMs === atMs) {
       await flushMetrics(env, payer)
     }

@@ -12,11 +12,12 @@ const TEST_ALERT = { name: 'test', text: 'An administrator is testing the webhoo
 
 export const ALERT_URL = secret(
   "A webhook, such as Slack's, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard",
-  (name, given) => {
-    const url = URL.canParse(given) ? new URL(given) : undefined
+  (name, raw) => {
+    const url = URL.canParse(raw) ? new URL(raw) : undefined
     const isHttp = url?.protocol === 'http:' || url?.protocol === 'https:'
-    if (given === '' || (isHttp && url.username === '')) {
-      return given
+    const isValid = isHttp && url.username === ''
+    if (raw === '' || isValid) {
+      return raw
     }
 
     throw new RangeError(

@@ -72,7 +72,9 @@ export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
  * short, as in development.
  */
 export function sharedForMs(c: EdgeContext): number {
-  return Math.min(SHARED_FOR_MS, Math.round(reportPeriodMs(c.env) / 12) || SHARED_FOR_MS)
+  const twelfthOfPeriodMs = Math.round(reportPeriodMs(c.env) / 12)
+  const isReportingOff = twelfthOfPeriodMs === 0
+  return isReportingOff ? SHARED_FOR_MS : Math.min(SHARED_FOR_MS, twelfthOfPeriodMs)
 }
 
 export function getNetworkStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
@@ -89,6 +91,7 @@ export async function shared<T>(c: EdgeContext, key: string, load: () => Promise
   return answer as T
 }
 
+/** Takes the answer from the data centre's cache if it is recent, or loads and caches it. */
 async function loadThroughCache(
   c: EdgeContext,
   key: string,
@@ -112,20 +115,22 @@ async function loadThroughCache(
   const cached = await cache
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
-    .catch(cacheFailure('reading the cache'))
+    .catch(logCacheFailure('reading the cache'))
   if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) {
     return cached
   }
 
   const answer = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
-  await cache.put(url, Response.json(answer, { headers })).catch(cacheFailure('writing the cache'))
+  await cache
+    .put(url, Response.json(answer, { headers }))
+    .catch(logCacheFailure('writing the cache'))
 
   return answer
 }
 
 /** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */
-function cacheFailure(what: string): (error: unknown) => undefined {
+function logCacheFailure(what: string): (error: unknown) => undefined {
   return (error) =>
     /No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error)
 }

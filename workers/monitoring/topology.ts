@@ -1,8 +1,8 @@
 // The routes that return a network's topology and the details of a single peer.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { PEER_STATUSES } from '../../protocol/monitoring/room-detail.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
-import { PEER_STATUSES } from '../../protocol/monitoring/topology.ts'
 import { getBlacklist, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
@@ -16,7 +16,7 @@ import { maySeePeers, maySeeUserIds, shared, WHO_SEES } from './shared-reads.ts'
  * higher limit is refused with status 400.
  */
 const TOPOLOGY_PEERS_MAX = 2_000
-const TOPOLOGY_PEERS = 500
+const TOPOLOGY_PEERS_DEFAULT = 500
 
 const linkPath = s.oneOf(['direct', 'relay'])
 const native = "True if all of the peer's cryptography uses native implementations"
@@ -119,7 +119,7 @@ export const topologyRoutes: Routes = {
       network: s.networkName,
       limit: s.described(
         'Maximum number of peers. A larger network is sampled',
-        s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS }),
+        s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS_DEFAULT }),
       ),
     },
     responses: { 200: s.json('The topology according to the latest reports', Topology) },
@@ -139,6 +139,7 @@ export const topologyRoutes: Routes = {
   },
 }
 
+/** The response for callers that may see only totals. */
 const RESTRICTED = {
   restricted: true,
   truncated: false,
@@ -156,7 +157,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
     return maySee
   }
 
-  const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
+  const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS_DEFAULT)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
 
@@ -185,7 +186,9 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
     metricsService(c.env).peer(network, id),
     getBlacklist(c, network).listing(peer),
   ])
-  if (found.status === undefined && blacklisted === null) {
+
+  const isReported = found.status !== undefined
+  if (!isReported && blacklisted === null) {
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
   }
 

@@ -33,6 +33,7 @@ export function count(counter: Counter, label: string, amount = 1): void {
   ledger.add(counter, label, amount, Date.now())
 }
 
+/** Throws Cloudflare's error if one of these meters has reached its daily limit. */
 export function checkLimits(...meters: readonly (keyof Usage)[]): void {
   const message = ledger.exceeded(Date.now(), ...meters)
   if (message !== undefined) {
@@ -52,7 +53,9 @@ export class ObjectRecord {
   /** The message that the runtime answers without waking the object. */
   ping: string | undefined
   storedBytes = 0
+  /** Awake time has been billed up to here. For an idle object, this is when it was last busy. */
   billedUntilMs = 0
+  /** One entry for each event, timer or socket that keeps the object awake. */
   readonly #holds = new Set<object>()
   readonly label: string
   readonly binding: string

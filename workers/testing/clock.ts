@@ -7,6 +7,7 @@
 const POLL_MS = 10
 const JUMPS_MAX = 1_000
 
+/** The real clock and timers. */
 export const system = {
   now: Date.now,
   setTimeout: setTimeout.bind(globalThis),
@@ -17,14 +18,17 @@ export const system = {
 interface Timer {
   dueAtMs: number
   systemId?: number
+  /** Lets the timer's object hibernate again. */
   readonly release: (() => void) | undefined
 }
 
 const timers = new Map<number, Timer>()
 let lastTimerId = 0
+/** When the clock jumped, and how far ahead of the real one it was afterwards. */
 const jumps = [{ systemMs: 0, aheadMs: 0 }]
 
 export const clock = {
+  /** How far this clock is ahead of the real one. */
   aheadMs: 0,
   /**
    * The time of the clients' last assumed ping. Real clients would have kept pinging during the
@@ -61,7 +65,7 @@ export const clock = {
     // Any timers still due will never fire, because their request has ended or their object was
     // reset.
     for (const [id] of due()) {
-      forget(id)
+      removeTimer(id)
     }
   },
 }
@@ -91,7 +95,7 @@ function startTimer(
       callback()
     } finally {
       if (!repeats) {
-        forget(id)
+        removeTimer(id)
       }
     }
   }
@@ -101,14 +105,14 @@ function startTimer(
   return id
 }
 
-function forget(id: number): void {
+function removeTimer(id: number): void {
   timers.get(id)?.release?.()
   timers.delete(id)
 }
 
 function clearTimer(id: number): void {
   system.clearTimeout(timers.get(id)?.systemId ?? null)
-  forget(id)
+  removeTimer(id)
 }
 
 const timerFunction =

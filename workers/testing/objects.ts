@@ -65,6 +65,7 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
   return Object.fromEntries(Object.entries(options.classes).map(metered))
 }
 
+/** Forwards a call to an object, with Cloudflare's limits and latency, and records it. */
 async function callObject(
   { stub, object }: { readonly stub: DurableObjectStub<ObjectHost>; readonly object: ObjectRecord },
   method: string,
@@ -107,6 +108,7 @@ async function callObject(
 
     return answer
   } finally {
+    // Parallel calls start from the same chain, and the caller keeps the longest result.
     const chain = [...chainBefore, callee.label, ...nestedChain]
     if (chain.length > caller.chain.length) {
       caller.chain = chain
@@ -123,6 +125,7 @@ function fetchObject(stub: Fetcher, callId: string, args: readonly unknown[]): P
   return stub.fetch(request)
 }
 
+/** The class and settings with which the current deployment creates an object. */
 export interface ObjectCode {
   readonly className: string
   readonly binding: string
@@ -187,6 +190,7 @@ export class ObjectHost extends DurableObject {
   }
 
   override async alarm(...args: unknown[]): Promise<void> {
+    // This is workerd's own alarm, and we have already run or deleted it.
     if (this.#object.alarmAtMs === null) {
       return
     }
@@ -198,6 +202,7 @@ export class ObjectHost extends DurableObject {
       count('alarms', this.#object.label)
       await this.#dispatch('alarm', args)
     } catch (error) {
+      // Unless the handler has set a new alarm, workerd retries at a time that only it knows.
       this.#object.alarmAtMs ??= undefined
       throw error
     }
@@ -221,6 +226,7 @@ export class ObjectHost extends DurableObject {
     this.ctx.abort('Durable Object reset because its code was updated.')
   }
 
+  /** Passes an event to the real object, and bills it as awake until the event has been handled. */
   async #dispatch(
     method: string,
     args: readonly unknown[],
@@ -239,6 +245,7 @@ export class ObjectHost extends DurableObject {
   }
 }
 
+/** Makes `waitUntil` keep the object awake, and puts the times of pings on the test's clock. */
 function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
   intercept(ctx, 'waitUntil', (waitUntil, work: unknown) =>
     waitUntil(Promise.resolve(work).finally(object.hold())),

@@ -79,8 +79,8 @@ export class Platform implements Controls, Housekeeping {
     this.#assets = 'ASSETS' in env ? env.ASSETS : undefined
     this.#options = options
     this.#vars = new Map(Object.entries(env).filter(([, value]) => typeof value === 'string'))
-    this.#randomIsolate = seeded(options.seed)
-    this.#randomEviction = seeded(options.seed)
+    this.#randomIsolate = createSeededRandom(options.seed)
+    this.#randomEviction = createSeededRandom(options.seed)
     ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
 
     checkVariables(this.#vars, options.plan)
@@ -177,6 +177,8 @@ export class Platform implements Controls, Housekeeping {
 
   async evict(className?: string): Promise<number> {
     await settle()
+
+    // A service's label is its class, followed by `#` and the name of the service.
     return this.#hibernate(
       ({ label }) => className === undefined || `${label}#`.startsWith(`${className}#`),
     )
@@ -220,7 +222,8 @@ export class Platform implements Controls, Housekeeping {
   async tick(): Promise<number> {
     await this.#catchUp()
 
-    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) {
+    const evictionChance = (this.#options.evictionsPerSecond * TICK_MS) / 1_000
+    if (this.#randomEviction() >= evictionChance) {
       return 0
     }
 
@@ -236,6 +239,7 @@ export class Platform implements Controls, Housekeeping {
     }
   }
 
+  /** Runs the method of `Controls` or `Housekeeping` that Node has requested. */
   async #control(request: Request): Promise<Response> {
     const [method, ...args] =
       await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
@@ -256,6 +260,7 @@ export class Platform implements Controls, Housekeeping {
     }
   }
 
+  /** Picks a random isolate for a request. One that has served enough requests is then replaced. */
   #chooseIsolate(): Isolate {
     const slot = Math.floor(this.#randomIsolate() * this.#options.isolates)
     const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
@@ -272,12 +277,15 @@ export class Platform implements Controls, Housekeeping {
    * alarms.
    */
   async #catchUp(): Promise<void> {
+    // This is infinite for an object that is hibernating or runs the current deployment.
     const outdatedSinceMs = ({ version }: ObjectRecord) =>
       this.#replacedAtMs[version ?? -1] ?? Number.POSITIVE_INFINITY
-    await this.#hibernate(
-      (object) =>
-        Math.min(object.billedUntilMs + HIBERNATE_AFTER_MS, outdatedSinceMs(object)) <= Date.now(),
-    )
+
+    await this.#hibernate((object) => {
+      const hasIdledLongEnough = object.billedUntilMs + HIBERNATE_AFTER_MS <= Date.now()
+      const isOutdated = outdatedSinceMs(object) <= Date.now()
+      return hasIdledLongEnough || isOutdated
+    })
 
     for (const object of objects.values()) {
       if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
@@ -287,12 +295,15 @@ export class Platform implements Controls, Housekeeping {
           .catch(() => object.stopped())
       }
 
-      if (clock.aheadMs > 0 && (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now()) {
+      // Until the clock has jumped, workerd fires alarms on time by itself.
+      const isAlarmDue = (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now()
+      if (clock.aheadMs > 0 && isAlarmDue) {
         await this.#getStub(object).runDueAlarm()
       }
     }
   }
 
+  /** Evicts the chosen objects if they are idle, and returns how many were running. */
   async #hibernate(isChosen: (object: ObjectRecord) => boolean): Promise<number> {
     let evicted = 0
     for (const object of objects.values()) {
@@ -344,7 +355,7 @@ async function settle(): Promise<void> {
  * Returns a generator of numbers in [0, 1). It is a linear congruential generator with the
  * constants of Numerical Recipes.
  */
-function seeded(seed: number): () => number {
+function createSeededRandom(seed: number): () => number {
   let state = Math.imul(seed, 0x9e3779b9)
   return () => {
     state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0

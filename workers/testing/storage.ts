@@ -6,6 +6,7 @@ import { checkLimits, count, invocations, ledger, type ObjectRecord } from './ac
 import { clock } from './clock.ts'
 
 type Method = (...args: unknown[]) => unknown
+/** Bills rows to the current invocation. `rows` is read later, once the count is final. */
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
 
 /** Replaces a method of one object with a wrapper that receives the original method. */
@@ -61,6 +62,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
     bill('rowsWritten', () => 1)
     object.alarmAtMs = Number(at)
 
+    // workerd's alarm runs on the real clock.
     return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
   })
 
@@ -101,6 +103,7 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
 }
 
 function meterKeys(store: object, bill: Bill): void {
+  // Each method, the counter that it is billed to, and any further limit that can refuse it.
   const operations = [
     ['get', 'rowsRead'],
     ['put', 'rowsWritten', 'storedBytes'],
@@ -123,6 +126,7 @@ function meterKeys(store: object, bill: Bill): void {
   intercept(store, 'list', (list, options: unknown) => {
     checkLimits('rowsRead')
 
+    // `storage.list` returns a promise, whereas `storage.kv.list` reads lazily through an iterator.
     const listed = list(options) as Iterable<unknown> | Promise<Map<string, unknown>>
     if (listed instanceof Promise) {
       return listed.then((entries) => {

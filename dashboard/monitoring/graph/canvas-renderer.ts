@@ -1,10 +1,10 @@
 // Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
-import { polygonHull } from 'd3-polygon'
 import { resolveColor } from '../../ui/canvas-colors.ts'
-import { GROUPS, peerGroup, peerLabel, roomLabel } from '../labels.ts'
-import type { Topology, TopologyLink } from '../responses.ts'
+import { GROUPS, peerGroup, peerLabel } from '../labels.ts'
+import type { TopologyLink } from '../responses.ts'
+import { HULL_PADDING, type Hull, type Point, peerPosition, type Scene } from './scene.ts'
 
 export type Palette = ReturnType<typeof readPalette>
 
@@ -37,125 +37,27 @@ export interface View {
   readonly scale: number
 }
 
-export type Point = [x: number, y: number]
-
-/** Everything that is needed to draw a topology. It refers to peers by their index there. */
-export interface Scene {
-  readonly topology: Topology
-  /** The x and y coordinates of each peer, interleaved. */
-  readonly positions: Float32Array
-  readonly hulls: readonly Hull[]
-  readonly links: readonly LinkGroup[]
-  /** The indexes of each group's peers. */
-  readonly groups: ReadonlyMap<string, readonly number[]>
-  /** The links of each peer. */
-  readonly neighbours: readonly (readonly TopologyLink[])[]
-}
-
 /** The highlighted part: a peer and the peers that it has links with, or a whole group. */
 export interface Emphasis {
   readonly peer: number | undefined
   readonly group: string | undefined
 }
 
-/** The outline around a room's members. `x` and `top` are the position of the highest one. */
-export interface Hull {
-  readonly label: string
-  readonly points: readonly Readonly<Point>[]
-  readonly x: number
-  readonly top: number
-  readonly members: number
-}
-
-export interface LinkGroup {
-  readonly path: TopologyLink['path']
-  readonly width: number
-  readonly alpha: number
-  readonly links: readonly TopologyLink[]
-}
-
-export function peerPosition(positions: Float32Array, peer: number): Point {
-  return [positions[peer * 2] ?? 0, positions[peer * 2 + 1] ?? 0]
-}
-
 const NODE_RADIUS = 5.5
+/** The radius of the glow around a highlighted peer, in multiples of the peer's radius. */
 const HALO_RADII = 3.6
-/**
- * These thresholds divide links into three latency classes, which are drawn in different styles.
- */
-export const FAST_MS = 60
-export const SLOW_MS = 180
-const HULL_PADDING = 20
-const CIRCLE = Array.from({ length: 16 }, (_, step) => {
-  const angle = (step * Math.PI) / 8
-  return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
-})
 /** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
-const LINES_AT_ONCE = 128
+const LINES_PER_STROKE = 128
 /** The opacity of links that are not highlighted. */
-const FADED = 0.3
+const FADED_OPACITY = 0.3
 /** How much larger the highlighted peer is drawn. */
 const EMPHASIS_SCALE = 1.4
 const LABELS_MAX = 100
+/** From this zoom level on, peers without a name are labelled too. */
 const LABEL_SCALE_MIN = 1.6
-const ROOM_LABEL_CHARS = 28
 /** About half the width of a character, in pixels. */
 const LABEL_CHAR_HALF = 3.4
 const LABEL_HEIGHT = 15
-
-const LINK_STYLES = [
-  { aboveMs: SLOW_MS, width: 0.7, alpha: 0.3 },
-  { aboveMs: FAST_MS, width: 1, alpha: 0.45 },
-  { aboveMs: -1, width: 1.6, alpha: 0.65 },
-]
-
-/** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
-export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
-  const findStyle = ({ rttMs }: TopologyLink) =>
-    LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
-
-  return (['relay', 'direct'] as const).flatMap((path) =>
-    LINK_STYLES.map((style) => {
-      const matching = links.filter((link) => link.path === path && findStyle(link) === style)
-      return { path, ...style, links: matching }
-    }),
-  )
-}
-
-/** Returns the convex hull of each room's members, largest first. */
-export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
-  const members: Point[][] = rooms.map(() => [])
-  for (const [index, peer] of peers.entries()) {
-    for (const room of peer.rooms) {
-      members[room]?.push(peerPosition(positions, index))
-    }
-  }
-
-  const hulls = members.flatMap((points, room) => {
-    if (points.length === 0) {
-      return []
-    }
-
-    const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
-    return [
-      {
-        label: roomLabel(rooms[room]?.name ?? '', ROOM_LABEL_CHARS),
-        points: padHull(polygonHull(points) ?? points),
-        x,
-        top,
-        members: points.length,
-      },
-    ]
-  })
-
-  return hulls.sort((one, other) => other.members - one.members)
-}
-
-/** Pads an outline and rounds its corners, by taking the hull of circles around its points. */
-function padHull(hull: Point[]): Point[] {
-  const around = hull.flatMap(([x, y]) => CIRCLE.map(([dx, dy]): Point => [x + dx, y + dy]))
-  return polygonHull(around) ?? around
-}
 
 export function draw(
   context: CanvasRenderingContext2D,
@@ -172,7 +74,7 @@ export function draw(
 
   const isFaded = emphasis.peer !== undefined || emphasis.group !== undefined
   drawHulls(context, scene.hulls, palette)
-  drawLinks(context, scene, view, isFaded ? FADED : 1, palette)
+  drawLinks(context, scene, view, isFaded ? FADED_OPACITY : 1, palette)
   drawHalos(context, scene, view, palette)
   drawPeers(context, scene, view, emphasis, palette)
 
@@ -221,11 +123,11 @@ function drawLinks(
     context.lineWidth = width / Math.sqrt(view.scale)
 
     // Dashes are slow to draw, and invisible among thousands of lines.
-    const isDashed = path === 'relay' && links.length < LINES_AT_ONCE
+    const isDashed = path === 'relay' && links.length < LINES_PER_STROKE
     context.setLineDash(isDashed ? [5, 4] : [])
 
-    for (let start = 0; start < links.length; start += LINES_AT_ONCE) {
-      strokeLinks(context, links.slice(start, start + LINES_AT_ONCE), scene.positions, view)
+    for (let start = 0; start < links.length; start += LINES_PER_STROKE) {
+      strokeLinks(context, links.slice(start, start + LINES_PER_STROKE), scene.positions, view)
     }
   }
 
@@ -269,6 +171,7 @@ const TIER_SHAPES: Readonly<Record<string, { width: number; height: number }>> =
   phone: { width: 1.5, height: 2.5 },
 }
 
+/** Adds a peer's outline to the current path. */
 function tracePeer(
   context: CanvasRenderingContext2D,
   group: string,
@@ -312,10 +215,10 @@ function drawPeers(
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
+  const hasEmphasis = emphasis.peer !== undefined || emphasis.group !== undefined
+
   for (const [group, peers] of groups) {
-    const isHighlighted =
-      emphasis.group === undefined ? emphasis.peer === undefined : emphasis.group === group
-    context.globalAlpha = isHighlighted ? 1 : 0.5
+    context.globalAlpha = !hasEmphasis || emphasis.group === group ? 1 : 0.5
     context.fillStyle = palette.group(group)
     context.beginPath()
 
@@ -329,6 +232,7 @@ function drawPeers(
   context.globalAlpha = 1
 }
 
+/** Draws one peer, its links and its neighbours again, on top of the faded graph. */
 function drawEmphasis(
   context: CanvasRenderingContext2D,
   { topology, positions, neighbours }: Scene,

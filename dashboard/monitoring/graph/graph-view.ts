@@ -11,20 +11,10 @@ import {
   zoomIdentity,
 } from 'd3-zoom'
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
-import { peerGroup } from '../labels.ts'
-import type { Topology, TopologyLink } from '../responses.ts'
-import {
-  draw,
-  type Emphasis,
-  linkGroups,
-  type Palette,
-  peerPosition,
-  radiusAt,
-  readPalette,
-  roomHulls,
-  type Scene,
-} from './canvas-renderer.ts'
+import type { Topology } from '../responses.ts'
+import { draw, type Emphasis, type Palette, radiusAt, readPalette } from './canvas-renderer.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
+import { buildScene, peerPosition, roomHulls, type Scene } from './scene.ts'
 
 type OnSelect = (peer: string | undefined) => void
 
@@ -36,12 +26,12 @@ const FIT_SCALE_MAX = 1.6
 const ASPECT_CHANGE_MAX = 0.25
 const HULLS_EVERY_MS = 100
 const HIT_PIXELS = 12
-const KEY_STEP = 60
+const KEY_PAN_PIXELS = 60
 const KEY_ZOOM = 1.3
 
 export class GraphView {
   readonly #canvas: HTMLCanvasElement
-  readonly #sizes = new ResizeObserver(() => this.#resize())
+  readonly #resizeObserver = new ResizeObserver(() => this.#resize())
   readonly #stopWatchingColors = watchColorScheme(() => {
     this.#palette = undefined
     this.#drawSoon()
@@ -53,16 +43,18 @@ export class GraphView {
   readonly #reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
+  /** What is drawn. It lags behind `#topology` until the worker has laid that out. */
   #scene: Scene | undefined
   #topology: Topology | undefined
   #selected: string | undefined
   #hovered: string | undefined
-  #group: string | undefined
-  #lastTask = 0
+  #emphasizedGroup: string | undefined
+  /** The worker numbers its tasks in the same way, so that outdated layouts can be ignored. */
+  #latestTaskNumber = 0
   /** The aspect ratio of the canvas when the layout was last computed. */
-  #stretch = 1
-  #frame: number | undefined
-  #hullsAtMs = 0
+  #layoutAspectRatio = 1
+  #animationFrame: number | undefined
+  #hullsUpdatedAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
@@ -89,7 +81,7 @@ export class GraphView {
     this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
     this.#canvas.addEventListener('keydown', (event) => this.#onKey(event))
-    this.#sizes.observe(canvas)
+    this.#resizeObserver.observe(canvas)
   }
 
   show(topology: Topology): void {
@@ -111,7 +103,7 @@ export class GraphView {
 
   dispose(): void {
     this.#worker.terminate()
-    this.#sizes.disconnect()
+    this.#resizeObserver.disconnect()
     this.#stopWatchingColors()
   }
 
@@ -126,7 +118,7 @@ export class GraphView {
   }
 
   emphasizeGroup(group: string | undefined): void {
-    this.#group = group
+    this.#emphasizedGroup = group
     this.#drawSoon()
   }
 
@@ -135,6 +127,7 @@ export class GraphView {
     this.#zoom.scaleBy(select(this.#canvas), factor)
   }
 
+  /** Centres the whole graph, and keeps it fitted while the layout changes. */
   fit(): void {
     this.#isFitted = true
 
@@ -161,19 +154,20 @@ export class GraphView {
   // ---- layout and drawing
 
   get #aspectRatio(): number {
-    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#stretch
+    // A hidden canvas has no size, and keeps its last ratio.
+    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#layoutAspectRatio
   }
 
   #layOut({ peers, rooms, links }: Topology): void {
-    this.#lastTask++
-    this.#stretch = this.#aspectRatio
+    this.#latestTaskNumber++
+    this.#layoutAspectRatio = this.#aspectRatio
 
     const task: LayoutTask = {
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: this.#stretch,
+      stretch: this.#layoutAspectRatio,
       skipAnimation: this.#reducedMotion.matches,
     }
 
@@ -182,22 +176,23 @@ export class GraphView {
 
   #onLayout({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
-    if (task !== this.#lastTask || topology === undefined) {
+    if (task !== this.#latestTaskNumber || topology === undefined) {
       return
     }
 
     const before = this.#scene
-    const isNew = before?.topology !== topology
+    const isNewTopology = before?.topology !== topology
     const nowMs = performance.now()
 
     // Room outlines are expensive, so they are updated less often while peers are moving.
-    const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > HULLS_EVERY_MS
-    if (redoHulls) {
-      this.#hullsAtMs = nowMs
+    const shouldUpdateHulls =
+      isNewTopology || settled || nowMs - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
+    if (shouldUpdateHulls) {
+      this.#hullsUpdatedAtMs = nowMs
     }
 
-    const hulls = redoHulls ? roomHulls(topology, positions) : before.hulls
-    this.#scene = isNew
+    const hulls = shouldUpdateHulls ? roomHulls(topology, positions) : before.hulls
+    this.#scene = isNewTopology
       ? { ...buildScene(topology, positions), hulls }
       : { ...before, positions, hulls }
     this.#canvas.dataset.settled = String(settled && positions.length > 0)
@@ -222,28 +217,30 @@ export class GraphView {
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
 
-    const change = Math.abs(this.#aspectRatio / this.#stretch - 1)
+    const change = Math.abs(this.#aspectRatio / this.#layoutAspectRatio - 1)
     if (this.#topology !== undefined && change > ASPECT_CHANGE_MAX) {
       this.#layOut(this.#topology)
     }
   }
 
   #drawSoon(): void {
-    this.#frame ??= requestAnimationFrame(() => {
-      this.#frame = undefined
+    this.#animationFrame ??= requestAnimationFrame(() => {
+      this.#animationFrame = undefined
       this.#draw()
     })
   }
 
   #draw(): void {
-    const { width: pixels, clientWidth: width, clientHeight: height } = this.#canvas
+    const width = this.#canvas.clientWidth
+    const height = this.#canvas.clientHeight
     if (this.#scene === undefined || width === 0) {
       return
     }
 
     this.#palette ??= readPalette(this.#canvas)
     const { x, y, k: scale } = this.#transform
-    this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
+    const pixelRatio = this.#canvas.width / width
+    this.#context.setTransform(pixelRatio, 0, 0, pixelRatio, 0, 0)
     draw(
       this.#context,
       this.#scene,
@@ -258,7 +255,7 @@ export class GraphView {
     const peers = this.#scene?.topology.peers ?? []
     const index = peers.findIndex((peer) => peer.id === id)
 
-    return { peer: index === -1 ? undefined : index, group: this.#group }
+    return { peer: index === -1 ? undefined : index, group: this.#emphasizedGroup }
   }
 
   // ---- input
@@ -274,6 +271,7 @@ export class GraphView {
     this.#drawSoon()
   }
 
+  /** Returns the id of the peer nearest to the pointer, if it is close enough to be meant. */
   #peerAt(event: MouseEvent): string | undefined {
     if (this.#scene === undefined) {
       return undefined
@@ -309,10 +307,10 @@ export class GraphView {
 
   #onKey(event: KeyboardEvent): void {
     const actions: Readonly<Record<string, () => void>> = {
-      ArrowLeft: () => this.#pan(KEY_STEP, 0),
-      ArrowRight: () => this.#pan(-KEY_STEP, 0),
-      ArrowUp: () => this.#pan(0, KEY_STEP),
-      ArrowDown: () => this.#pan(0, -KEY_STEP),
+      ArrowLeft: () => this.#pan(KEY_PAN_PIXELS, 0),
+      ArrowRight: () => this.#pan(-KEY_PAN_PIXELS, 0),
+      ArrowUp: () => this.#pan(0, KEY_PAN_PIXELS),
+      ArrowDown: () => this.#pan(0, -KEY_PAN_PIXELS),
       '+': () => this.zoomBy(KEY_ZOOM),
       '=': () => this.zoomBy(KEY_ZOOM),
       '-': () => this.zoomBy(1 / KEY_ZOOM),
@@ -321,7 +319,8 @@ export class GraphView {
     }
 
     const action = actions[event.key]
-    if (action === undefined || event.ctrlKey || event.metaKey || event.altKey) {
+    const isBrowserShortcut = event.ctrlKey || event.metaKey || event.altKey
+    if (action === undefined || isBrowserShortcut) {
       return
     }
 
@@ -358,18 +357,6 @@ function boundingBox(positions: Float32Array) {
     top: Math.min(...ys),
     bottom: Math.max(...ys),
   }
-}
-
-function buildScene(topology: Topology, positions: Float32Array): Scene {
-  const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
-  const neighbours: TopologyLink[][] = topology.peers.map(() => [])
-
-  for (const link of topology.links) {
-    neighbours[link.a]?.push(link)
-    neighbours[link.b]?.push(link)
-  }
-
-  return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
 }
 
 /**

@@ -47,7 +47,7 @@ interface Body extends SimulationNodeDatum {
 }
 
 /** A spring between two linked peers, or between a peer and its room. */
-type Pull = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
+type Spring = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
 
 const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
@@ -65,27 +65,27 @@ const COLD = 0.012
 let task = 0
 let stretch = 1
 let peers: Body[] = []
-let known = new Map<string, Body>()
+let bodiesByKey = new Map<string, Body>()
 
 let nextStep: ReturnType<typeof setTimeout> | undefined
 
-self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(data))
+self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => startLayout(data))
 
-function begin(graph: LayoutTask): void {
+function startLayout(graph: LayoutTask): void {
   task++
   stretch = graph.stretch
   clearTimeout(nextStep)
 
-  const isNew = known.size === 0
+  const isFirstLayout = bodiesByKey.size === 0
   const rooms = graph.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
   peers = graph.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
   positionNewPeers(graph, rooms)
 
   const bodies = [...peers, ...rooms]
-  known = new Map(bodies.map((body) => [body.key, body]))
+  bodiesByKey = new Map(bodies.map((body) => [body.key, body]))
 
-  const simulation = createSimulation(bodies, listPulls(graph, rooms))
-  if (!isNew) {
+  const simulation = createSimulation(bodies, listSprings(graph, rooms))
+  if (!isFirstLayout) {
     simulation.alpha(WARM)
   }
 
@@ -98,7 +98,7 @@ function begin(graph: LayoutTask): void {
 
 /** A body from the previous task keeps its position. */
 function findOrCreateBody(fresh: Body): Body {
-  return known.get(fresh.key) ?? fresh
+  return bodiesByKey.get(fresh.key) ?? fresh
 }
 
 /** Places new peers beside the room that they join. */
@@ -106,7 +106,8 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   for (const [index, peer] of peers.entries()) {
     const [first] = graph.rooms[index] ?? []
     const room = first === undefined ? undefined : rooms[first]
-    if (peer.x !== undefined || room?.x === undefined || room.y === undefined) {
+    const isPlaced = peer.x !== undefined
+    if (isPlaced || room?.x === undefined || room.y === undefined) {
       continue
     }
 
@@ -116,13 +117,13 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   }
 }
 
-function listPulls(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
-  const pulls: Pull[] = []
+function listSprings(graph: LayoutTask, rooms: readonly Body[]): Spring[] {
+  const springs: Spring[] = []
   for (let index = 0; index + 1 < graph.links.length; index += 2) {
     const source = peers[graph.links[index] ?? 0]
     const target = peers[graph.links[index + 1] ?? 0]
     if (source !== undefined && target !== undefined) {
-      pulls.push({ source, target, isToRoom: false })
+      springs.push({ source, target, isToRoom: false })
     }
   }
 
@@ -131,26 +132,28 @@ function listPulls(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
       const source = peers[index]
       const target = rooms[room]
       if (source !== undefined && target !== undefined) {
-        pulls.push({ source, target, isToRoom: true })
+        springs.push({ source, target, isToRoom: true })
       }
     }
   }
 
-  return pulls
+  return springs
 }
 
-function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
-  const link = forceLink<Body, Pull>(pulls).distance(({ isToRoom }) =>
+function createSimulation(bodies: Body[], springs: Spring[]): Simulation<Body, Spring> {
+  const link = forceLink<Body, Spring>(springs).distance(({ isToRoom }) =>
     isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peers.length <= 50 ? 22 : 8
   const defaultStrength = link.strength()
-  link.strength((pull, index, all) =>
-    pull.isToRoom ? 0.25 : 0.35 * defaultStrength(pull, index, all),
+  link.strength((spring, index, all) =>
+    spring.isToRoom ? 0.25 : 0.35 * defaultStrength(spring, index, all),
   )
 
+  // Springs attract, all bodies repel each other and must not overlap, and a weak force towards
+  // the origin keeps unconnected parts in view.
   return forceSimulation(bodies)
     .force('link', link)
     .force(
@@ -168,7 +171,8 @@ function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull>
     .stop()
 }
 
-function step(simulation: Simulation<Body, Pull>): void {
+/** Runs the simulation for half a frame, posts the positions, and repeats until it has settled. */
+function step(simulation: Simulation<Body, Spring>): void {
   const startedAtMs = performance.now()
   while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {
     simulation.tick()

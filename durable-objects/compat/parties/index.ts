@@ -9,7 +9,8 @@ import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
 import { COMPAT_VERSION, CompatSockets } from '../../core/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
-import type { SocketSettings, Tags } from '../../core/sockets.ts'
+import type { Tags } from '../../core/socket-tags.ts'
+import type { SocketSettings } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'
 
 const PARTY_LIMITS: SocketLimits = {

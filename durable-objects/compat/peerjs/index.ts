@@ -28,12 +28,8 @@ import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
-import {
-  ABNORMAL_CLOSURE,
-  type Closure,
-  type SocketSettings,
-  type Upgrade,
-} from '../../core/sockets.ts'
+import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from '../../core/sockets.ts'
+import type { Upgrade } from '../../core/upgrade.ts'
 import { Reservations } from './reservations.ts'
 
 type Delivery = 'sent' | 'waiting' | 'dropped'

@@ -15,7 +15,8 @@ import { shardOf } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
-import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
+import type { SocketSettings } from '../../core/sockets.ts'
+import type { Upgrade } from '../../core/upgrade.ts'
 
 /**
  * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm

@@ -11,7 +11,8 @@ import {
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
-import type { SocketSettings, Upgrade } from '../../core/sockets.ts'
+import type { SocketSettings } from '../../core/sockets.ts'
+import type { Upgrade } from '../../core/upgrade.ts'
 
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'

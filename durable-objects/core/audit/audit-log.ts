@@ -33,6 +33,7 @@ export class AuditLog implements AuditService {
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
+  /** Stores an entry, deletes the expired ones, and returns the time that identifies the entry. */
   record(entry: NewEntry, isRead: boolean): number {
     const db = this.#tables.write()
     const nowMs = Date.now()
@@ -59,6 +60,7 @@ export class AuditLog implements AuditService {
     return atMs
   }
 
+  /** Adds the outcome of a request to the entry that was recorded before it ran. */
   complete(atMs: number, status: number, details: AuditDetails): void {
     this.#tables
       .write()

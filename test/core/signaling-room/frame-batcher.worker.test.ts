@@ -38,7 +38,7 @@ it('sends a large room’s frames in rounds, but holds back no frame for a singl
 
   for (const [index, frame] of [first!, second!, third!].entries()) {
     batcher.begin(1_000 + 20 * index)
-    batcher.sendAll(undefined, frame, false)
+    batcher.sendAll(undefined, frame)
     batcher.end()
   }
 

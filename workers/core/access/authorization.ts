@@ -1,5 +1,6 @@
 // Authorization on a closed edge. The application decides what a peer may do through a signed
-// token, the `authorize` hook, or both.
+// token, the `authorize` hook, or both. An edge with neither is *open*. The decision about a socket
+// is recorded in a *lease*, which the client must renew before it expires.
 
 import {
   type Access,
@@ -100,12 +101,14 @@ export async function decideAccess(
   token: string | undefined,
   need: AccessNeed,
 ): Promise<Access | string> {
+  // The application's server in this Worker passes its access directly, and needs no token.
   const local = getLocalAccess(c.req.raw)
   if (local !== undefined) {
     c.set('access', local)
     return local
   }
 
+  // First the token is verified, unless an earlier decision about this request has done so.
   let signed: Access | string | undefined
   if (needsToken(c)) {
     signed = c.get('signed') ?? (await verifyToken(token, c.get('settings')))
@@ -117,6 +120,7 @@ export async function decideAccess(
 
   c.set('signed', signed)
 
+  // Then the hook, if there is one, has the last word.
   const authorize = c.get('authorize')
   const { network, room, document } = need
   const question = { peer, network, room, document, token, access: signed, request: c.req.raw }

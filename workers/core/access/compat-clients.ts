@@ -15,6 +15,8 @@ import { accessMode, decideAccess, OPEN_EDGE } from './authorization.ts'
 
 /** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
+/** What the `authorize` hook sees as the peer, because these clients have no key. */
+const NO_PEER_ID = ''
 
 /**
  * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have
@@ -40,9 +42,9 @@ export async function admitCompatClient(
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
 
-  const revoked = user && (await checkGrantedAccess(c, user))
-  if (revoked !== undefined) {
-    return revoked
+  const revocation = user && (await checkGrantedAccess(c, user))
+  if (revocation !== undefined) {
+    return revocation
   }
 
   const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
@@ -56,6 +58,7 @@ export async function admitCompatClient(
     return refusal
   }
 
+  // On an open edge there is no access to expire, so `untilMs` is undefined.
   const expiresAtMs = access?.expiresAt?.getTime() ?? Infinity
   const untilMs = access && Math.min(expiresAtMs, Date.now() + SOCKET_LIFETIME_MS)
   const payer = await payerOf(c, access?.userId)
@@ -89,7 +92,7 @@ async function decideRoomAccess(c: EdgeContext, room: string): Promise<Access | 
   }
 
   const need = { network: c.get('network'), room, right: 'join' } as const
-  const access = await decideAccess(c, '', token, need)
+  const access = await decideAccess(c, NO_PEER_ID, token, need)
   if (typeof access === 'string') {
     return access
   }

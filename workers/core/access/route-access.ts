@@ -40,6 +40,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
     return refusal && refuse(c, ...refusal)
   }
 
+  // What remains of the named rules is `admin`, `viewer`, and `viewerIfClosed` on a closed edge.
   if (typeof access === 'string') {
     const isOpenToAll = access !== 'admin' && isViewOpen(c)
     return isOpenToAll ? undefined : refuseUnlessAdmin(c)
@@ -53,6 +54,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
   return refusal && refuse(c, ...refusal)
 }
 
+/** Runs the three steps for a Waypost client, and returns the first refusal. */
 async function admitPassHolder(
   c: EdgeContext,
   { right, anonymous, owner, scope, isForRecovery }: PeerAccess,
@@ -83,11 +85,12 @@ async function admitPassHolder(
   const roomOrDocument = room ?? (await scope?.(c, pass.subject))
   const lease = await grantLease(c, pass.subject, token, right, roomOrDocument)
   if (typeof lease === 'string') {
-    const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
+    const reason = lease
+    const code = Object.values(EXPIRED).includes(reason) ? 'token-expired' : 'not-allowed'
 
     // `onDenied` wakes objects, so it needs a genuine token, and counts against the rate limit.
-    const isStranger =
-      accessMode(c) === 'token' && c.get('signed') === undefined && lease !== TOKEN_REVOKED
+    const hasGenuineToken = c.get('signed') !== undefined || reason === TOKEN_REVOKED
+    const isStranger = accessMode(c) === 'token' && !hasGenuineToken
     const mayReport = onDenied !== undefined && code === 'not-allowed' && !isStranger
     if (mayReport) {
       const limitRefusal = await limitPeer(c, pass.subject)
@@ -96,7 +99,7 @@ async function admitPassHolder(
       }
     }
 
-    return [403, code, lease, { detail: lease }]
+    return [403, code, reason, { detail: reason }]
   }
 
   const revocation = await checkGrantedAccess(c, pass.subject)
@@ -119,6 +122,7 @@ async function admitPassHolder(
   return undefined
 }
 
+/** Applies the peer's rate limit, and then the features' own checks, such as the blacklist. */
 async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const retryAfterMs = peerWaitMs(c, peer)
   if (retryAfterMs > 0) {

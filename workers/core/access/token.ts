@@ -30,8 +30,8 @@ class PublicKeys {
   readonly url: string
   #keys: JWTVerifyGetKey | undefined
   #loadedAtMs = 0
-  #triedAtMs = 0
-  #busyUntilMs = 0
+  #downloadStartedAtMs = 0
+  #downloadingUntilMs = 0
 
   constructor(url: string) {
     this.url = url
@@ -43,12 +43,12 @@ class PublicKeys {
    */
   async find(...token: Parameters<JWTVerifyGetKey>) {
     const isStale = Date.now() - this.#loadedAtMs > REFRESH_MS
-    const isFresh = isStale && (await this.#download())
+    const hasJustDownloaded = isStale && (await this.#download())
 
     try {
       return await this.#current(...token)
     } catch (error) {
-      if (isFresh) {
+      if (hasJustDownloaded) {
         throw error
       }
 
@@ -69,21 +69,24 @@ class PublicKeys {
     return this.#keys
   }
 
-  /** Returns true if new keys arrived. */
+  /**
+   * Returns true if new keys arrived. If a download has started recently, this waits for its
+   * outcome instead of starting another.
+   */
   async #download(): Promise<boolean> {
     const before = this.#keys
-    if (Date.now() - this.#triedAtMs < DOWNLOAD_MS) {
+    if (Date.now() - this.#downloadStartedAtMs < DOWNLOAD_MS) {
       // We poll instead of sharing a promise, because in workerd a promise created by one request
       // may never resolve for another.
-      while (Date.now() < this.#busyUntilMs) {
+      while (Date.now() < this.#downloadingUntilMs) {
         await sleep(POLL_MS)
       }
 
       return this.#keys !== before
     }
 
-    this.#triedAtMs = Date.now()
-    this.#busyUntilMs = this.#triedAtMs + DOWNLOAD_MS
+    this.#downloadStartedAtMs = Date.now()
+    this.#downloadingUntilMs = this.#downloadStartedAtMs + DOWNLOAD_MS
 
     try {
       const response = await fetch(this.url, {
@@ -102,7 +105,7 @@ class PublicKeys {
       logFailure('downloading the keys at TOKEN_JWKS_URL')(error)
       return false
     } finally {
-      this.#busyUntilMs = 0
+      this.#downloadingUntilMs = 0
     }
   }
 }
@@ -145,7 +148,9 @@ export async function verifyToken(
     const { sub: userId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
 
     // We check the audience, because the same key may also sign tokens for other purposes.
-    const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
+    // A token signed with TOKEN_SECRET may also have our default audience, or none.
+    const hasDefaultAudience = (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
+    const isOwn = protectedHeader.alg === 'HS256' && hasDefaultAudience
     const audiences = [aud].flat()
     if (!isOwn && !audiences.includes(TOKEN_AUDIENCE)) {
       return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'

@@ -36,9 +36,12 @@ const newCounters = () => ({
   upgrades: new Counter(),
   calls: new Counter(),
   callDurations: new Histogram(),
+  /** Requests refused by load shedding. */
   shed: new Counter(seriesFor('priority', PRIORITIES)),
+  /** This counter and `unlogged` have one series, with no labels. */
   passes: new Counter(['']),
   exports: new Counter(seriesFor('outcome', EXPORT_OUTCOMES)),
+  /** Log lines dropped by the rate limit. */
   unlogged: new Counter(['']),
 })
 

@@ -19,11 +19,13 @@ export interface LogLine {
   readonly status: number
   readonly ms: number
   readonly traceId: string | undefined
+  /** `of` names what failed, such as a route or the method of an object. */
   readonly failure: { readonly of: string; readonly error: unknown } | undefined
 }
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }
 let paidUntilMs = FULL
+/** The number of lines dropped since the last one that was written. The next line reports it. */
 let suppressed = 0
 
 export function log({ requestId, failure, ...line }: LogLine, nowMs: number): void {
@@ -44,14 +46,14 @@ export function logFailure(activity: string): (error: unknown) => undefined {
 }
 
 function write(line: object, failure: LogLine['failure'], nowMs: number): void {
-  const taken = take(paidUntilMs, RATE, 1, nowMs)
-  if (!taken.ok) {
+  const token = take(paidUntilMs, RATE, 1, nowMs)
+  if (!token.ok) {
     suppressed++
     counters.unlogged.add('')
     return
   }
 
-  paidUntilMs = taken.paidUntilMs
+  paidUntilMs = token.paidUntilMs
 
   // JSON leaves out the fields that are undefined.
   const entry = {

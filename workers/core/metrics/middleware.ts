@@ -42,6 +42,7 @@ export async function measure(
   await done
 }
 
+/** Counts every response. A failed or traced one is also logged, and its spans are exported. */
 function recordResponse(
   c: EdgeContext,
   pattern: string,
@@ -101,5 +102,6 @@ function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean 
     return false
   }
 
-  return status >= 500 || (failure !== undefined && wasRefused(c.res))
+  const isSocketFailure = failure !== undefined && wasRefused(c.res)
+  return status >= 500 || isSocketFailure
 }

@@ -68,7 +68,7 @@ function meterNamespace(
           }
 
           return (...args: readonly unknown[]) =>
-            call({ objectClass, name, method, meter }, stub, args)
+            meteredCall({ objectClass, name, method, meter }, stub, args)
         },
       }),
   }
@@ -95,15 +95,24 @@ interface TimedAnswer extends ObjectTiming {
 
 type Callable = Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>
 
-async function call(target: CallTarget, stub: object, args: readonly unknown[]): Promise<unknown> {
+/** Makes one call to an object, unless its circuit breaker is open, and records the outcome. */
+async function meteredCall(
+  target: CallTarget,
+  stub: object,
+  args: readonly unknown[],
+): Promise<unknown> {
   const { objectClass, name, method, meter } = target
   const beganAtMs = Date.now()
 
   // Health probes bypass the breaker, because failing objects are exactly what they need to reach.
-  const verdict = method === 'probe' ? undefined : getBreakers(objectClass).tryCall(name, beganAtMs)
-  if (verdict?.pass === false) {
-    countCall(objectClass, `open-${verdict.by}`)
-    throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
+  const breakerVerdict =
+    method === 'probe' ? undefined : getBreakers(objectClass).tryCall(name, beganAtMs)
+  if (breakerVerdict?.pass === false) {
+    countCall(objectClass, `open-${breakerVerdict.by}`)
+    throw new Unavailable(
+      `${objectClass} keeps failing; try again later`,
+      breakerVerdict.retryAfterMs,
+    )
   }
 
   const tracing = meter.beginCall()
@@ -121,7 +130,7 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
       // `fetch` is only used to open sockets. We set no timeout for it, because clients have their
       // own timeout, and a timer would add 10% to the cost of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
-      recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
+      recordCall(target, breakerVerdict, tracing, beganAtMs, 'succeeded')
       return answer
     }
 
@@ -129,17 +138,18 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
     // Worker creates the span.
     const invokeTimed = () => (stub as Callable).timed?.(method, args)
     const { answer, ...timing } = (await withCallTimeout(invokeTimed)) as TimedAnswer
-    recordCall(target, verdict, tracing, beganAtMs, 'succeeded', timing)
+    recordCall(target, breakerVerdict, tracing, beganAtMs, 'succeeded', timing)
 
     return answer
   } catch (error) {
-    recordCall(target, verdict, tracing, beganAtMs, classifyFailure(error))
+    recordCall(target, breakerVerdict, tracing, beganAtMs, classifyFailure(error))
     meter.failure ??= { of: `${objectClass}.${method}`, error }
     throw error
   }
 }
 
 function classifyFailure(error: unknown): CallResult {
+  // Inside a call, only `withCallTimeout` throws this error.
   if (error instanceof Unavailable) {
     return 'timeout'
   }
@@ -155,9 +165,10 @@ function classifyFailure(error: unknown): CallResult {
   return isRejection ? 'refused' : 'failed'
 }
 
+/** Reports a finished call to the circuit breaker, the counters and the request's trace. */
 function recordCall(
   { objectClass, method, meter }: CallTarget,
-  verdict: (ObjectVerdict & { readonly pass: true }) | undefined,
+  breakerVerdict: (ObjectVerdict & { readonly pass: true }) | undefined,
   tracing: TracedCall | undefined,
   beganAtMs: number,
   outcome: CallResult,
@@ -166,8 +177,8 @@ function recordCall(
   const endedAtMs = Date.now()
   const failed = outcome === 'failed' || outcome === 'timeout'
 
-  if (verdict !== undefined) {
-    getBreakers(objectClass).record(verdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
+  if (breakerVerdict !== undefined) {
+    getBreakers(objectClass).record(breakerVerdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
   }
 
   countCall(objectClass, outcome)

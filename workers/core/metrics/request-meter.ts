@@ -23,7 +23,7 @@ import { counters, type EXPORT_OUTCOMES, isolate } from './counters.ts'
 
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
-const RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
+const TRACING_RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
 let paidUntilMs = FULL
 
 /**
@@ -33,25 +33,25 @@ let paidUntilMs = FULL
  */
 export function createMeter(
   request: Request,
-  { TRACE_SAMPLE: sample }: TraceSettings,
+  { TRACE_SAMPLE }: TraceSettings,
   nowMs: number,
 ): RequestMeter {
-  if (sample === 0) {
+  if (TRACE_SAMPLE === 0) {
     return new RequestMeter(nowMs)
   }
 
   const parent = readParentContext(request)
-  const isChosen = parent?.sampled === true || Math.random() < sample
+  const isChosen = parent?.sampled === true || Math.random() < TRACE_SAMPLE
   if (!isChosen) {
     return new RequestMeter(nowMs)
   }
 
-  const taken = take(paidUntilMs, RATE, 1, nowMs)
-  if (!taken.ok) {
+  const token = take(paidUntilMs, TRACING_RATE, 1, nowMs)
+  if (!token.ok) {
     return new RequestMeter(nowMs)
   }
 
-  paidUntilMs = taken.paidUntilMs
+  paidUntilMs = token.paidUntilMs
 
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
   const trace = { traceId, spanId: newSpanId(randomBytes), sampled: true }
@@ -72,10 +72,10 @@ let exportsInFlight = 0
 
 /** Starts exporting the spans. Returns undefined if nothing is sent. */
 export function exportSpans(
-  { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers }: TraceSettings,
+  { TRACE_COLLECTOR, TRACE_HEADERS }: TraceSettings,
   spans: readonly Span[],
 ): Promise<unknown> | undefined {
-  if (collector === '' || spans.length === 0) {
+  if (TRACE_COLLECTOR === '' || spans.length === 0) {
     return undefined
   }
 
@@ -85,7 +85,7 @@ export function exportSpans(
   }
 
   exportsInFlight++
-  return postSpans(collector, headers, spans)
+  return postSpans(TRACE_COLLECTOR, TRACE_HEADERS, spans)
     .then(countExport)
     .finally(() => exportsInFlight--)
 }
@@ -138,6 +138,7 @@ export class RequestMeter {
   /** The span of the request, and its parent. Undefined if the request is not traced. */
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
+  /** The first call to an object that failed. `of` names its class and method. */
   failure: { readonly of: string; readonly error: unknown } | undefined
   /**
    * True if the request was refused because of overload. Such refusals are counted but not logged.
@@ -168,8 +169,13 @@ export class RequestMeter {
   }
 
   /** Adds a child span for the time that the called object measured itself. */
-  addObjectSpan({ spanId: parentSpanId }: TracedCall, span: CallSpan): void {
-    this.#add({ ...span, spanId: newSpanId(randomBytes), parentSpanId, kind: 'server' })
+  addObjectSpan(call: TracedCall, span: CallSpan): void {
+    this.#add({
+      ...span,
+      spanId: newSpanId(randomBytes),
+      parentSpanId: call.spanId,
+      kind: 'server',
+    })
   }
 
   #add(span: Omit<Span, 'traceId'>): void {

@@ -30,7 +30,8 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   }
 
   const isListed = c.get('settings').FEATURES.includes(name)
-  if (isListed && c.get('features').some((feature) => feature.name === name)) {
+  const isBundled = c.get('features').some((feature) => feature.name === name)
+  if (isListed && isBundled) {
     return undefined
   }
 
@@ -39,7 +40,8 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   }
 
   // Every configuration that we generate sets FEATURES, so if that setting is missing, we must be
-  // running in an application's own Worker.
+  // running in an application's own Worker. The same holds if the feature is listed but its code is
+  // not in the bundle.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
   const advice = isOwnWorker
     ? `add this line to your Worker: ${exportLine(name)}`

@@ -27,7 +27,7 @@ import { settingsIfValid } from '../settings/settings.ts'
 import { limitedAddress, splitAddress } from './client-address.ts'
 import { requiredHeaders } from './response-headers.ts'
 
-const SLOW = Symbol('slow')
+const STILL_ARRIVING = Symbol('slow')
 const SLOW_RETRY_MS = 5_000
 
 /** Shared by all requests of this isolate. */
@@ -57,6 +57,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
+/** Refuses a request from an address that is over its limit, unless its credentials exempt it. */
 async function refuseEarly(
   request: Request,
   env: Env,
@@ -69,7 +70,8 @@ async function refuseEarly(
     return new Response(null, { status: 204, headers })
   }
 
-  const isExempt = (await hasServerCredential(request, env)) || (await hasPass(request, env))
+  const isExempt =
+    (await hasServerCredential(request, env)) || (await isExemptPassHolder(request, env))
   if (isExempt) {
     return undefined
   }
@@ -91,7 +93,7 @@ async function refuseEarly(
  * Returns true if the request has a valid pass, and the peer is within the small rate limit that
  * applies to pass holders.
  */
-async function hasPass(request: Request, env: Env): Promise<boolean> {
+async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> {
   // A flood must not reach the object that stores the secret. An admitted request will fetch it.
   if (knownPassSecret(env) === undefined) {
     return false
@@ -178,8 +180,10 @@ export async function awaitBody<Body>(
     return arriving
   }
 
-  const promptBody = await withDeadline(arriving, PROMPT_BODY_MS, () => SLOW)
-  const body = promptBody === SLOW ? await awaitSlowBody(c, arriving, bytes) : await arriving
+  // Most bodies arrive at once. Only the others count against the limits on slow uploads.
+  const promptBody = await withDeadline(arriving, PROMPT_BODY_MS, () => STILL_ARRIVING)
+  const body =
+    promptBody === STILL_ARRIVING ? await awaitSlowBody(c, arriving, bytes) : await arriving
   if (body instanceof Response) {
     return body
   }
@@ -188,6 +192,7 @@ export async function awaitBody<Body>(
   return refusal ?? body
 }
 
+/** Limits the number of slow uploads, and gives each a deadline that depends on its size. */
 async function awaitSlowBody<Body>(
   c: EdgeContext,
   arriving: Promise<Body>,

@@ -34,8 +34,8 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
   // Cloudflare routes only the Worker's own hostnames to it. We recognize Cloudflare by HTTPS
   // together with a data centre code: bare workerd provides no such code, and wrangler provides one
   // but serves plain HTTP.
-  const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
-  return isRouted || isLocalHost(hostname)
+  const isRoutedByCloudflare = protocol === 'https:' && request.cf?.colo !== undefined
+  return isRoutedByCloudflare || isLocalHost(hostname)
 }
 
 const isLocalHost = (hostname: string) =>

@@ -34,11 +34,13 @@ const REQUEST_REFUSALS_PER_SECOND = 5
 /** How long an address's allowance of new sockets takes to refill. */
 const CONNECTIONS_REFILL_SECONDS = 60
 
+// Each table holds one token bucket for each address, peer or network.
 const addresses = new BucketTable(RATE_BUCKETS_MAX)
 const peers = new BucketTable(RATE_BUCKETS_MAX)
 const networks = new BucketTable(RATE_BUCKETS_MAX)
 const connections = new BucketTable(RATE_BUCKETS_MAX)
 const freePasses = new BucketTable(RATE_BUCKETS_MAX)
+/** How many refusals a peer may cause before it counts as flooding. */
 const refusalBudget = new BucketTable(RATE_BUCKETS_MAX)
 const floodReports = new BucketTable(RATE_BUCKETS_MAX)
 
@@ -188,6 +190,7 @@ export function checkRates(c: EdgeContext): undefined | Promise<Response | undef
   return address === undefined ? undefined : checkAddressAndNetwork(c, address)
 }
 
+/** Checks the address's requests, then its new sockets, and then the network's requests. */
 async function checkAddressAndNetwork(
   c: EdgeContext,
   address: string,
@@ -208,13 +211,13 @@ async function checkAddressAndNetwork(
   }
 
   if (retryAfterMs > 0) {
-    return refuseForNow(c, 'too many requests from this address', retryAfterMs)
+    return refuseRateLimited(c, 'too many requests from this address', retryAfterMs)
   }
 
-  const busyMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0
-  if (busyMs > 0) {
+  const socketWaitMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0
+  if (socketWaitMs > 0) {
     return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
-      retryAfterMs: busyMs,
+      retryAfterMs: socketWaitMs,
     })
   }
 
@@ -225,15 +228,21 @@ async function checkAddressAndNetwork(
   }
 
   const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const networkMs = takeOrWaitMs(networks, network, RATE_NETWORK_PER_SECOND, priority, Date.now())
-  if (networkMs > 0) {
-    return refuseForNow(c, 'too many requests to this network', networkMs)
+  const networkWaitMs = takeOrWaitMs(
+    networks,
+    network,
+    RATE_NETWORK_PER_SECOND,
+    priority,
+    Date.now(),
+  )
+  if (networkWaitMs > 0) {
+    return refuseRateLimited(c, 'too many requests to this network', networkWaitMs)
   }
 
   return undefined
 }
 
-function refuseForNow(c: EdgeContext, reason: string, retryAfterMs: number): Response {
+function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {
   const message = `${reason}; try again in ${retryAfterMs} ms`
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
 }

@@ -36,6 +36,7 @@ export function checkRequest(c: EdgeContext): Response | undefined {
   return checkHost(c) ?? checkAllowLists(c)
 }
 
+/** Refuses a request whose Host header names an origin that is not the edge's own. */
 function checkHost(c: EdgeContext): Response | undefined {
   if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS)) {
     return undefined
@@ -52,21 +53,22 @@ function checkHost(c: EdgeContext): Response | undefined {
 
 function checkAllowLists(c: EdgeContext): Response | undefined {
   const { ORIGINS, COUNTRIES, ASNS } = c.get('settings')
-  if (ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any') {
+  const allowsEveryone = ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any'
+  if (allowsEveryone) {
     return undefined
   }
 
-  const { pathname, origin: own } = new URL(c.req.url)
+  const url = new URL(c.req.url)
 
   // The health route is exempt, because uptime monitors can be anywhere.
-  if (pathname === '/health') {
+  if (url.pathname === '/health') {
     return undefined
   }
 
   const origin = c.req.header('Origin')
 
   // Requests without an Origin header pass, because this setting only restricts web pages.
-  const isForeignPage = origin !== undefined && origin !== own
+  const isForeignPage = origin !== undefined && origin !== url.origin
   if (isForeignPage && ORIGINS.size > 0 && !ORIGINS.has(origin)) {
     const message =
       "this edge does not serve this page's origin; add it to the edge's ORIGINS setting"

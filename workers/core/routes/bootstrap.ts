@@ -130,26 +130,32 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
   return c.json(Object.assign(body, ...featureFields))
 }
 
+/** Returns what a client needs to choose paths for its links: their costs, and its site id. */
 async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   const { PATH_CENTS_MAX: centsMax, TURN_KEY_ID } = c.get('settings')
+  // Only Cloudflare's TURN service has a known price.
   const turnCents = TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS
   if (addressOf(c.req.raw) === undefined) {
     return { centsMax, turnCents }
   }
 
-  const mac = await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`)
-  if (mac === undefined) {
+  const addressHash = await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`)
+  if (addressHash === undefined) {
     return { centsMax, turnCents }
   }
 
-  return { centsMax, turnCents, site: toBase64url(mac.subarray(0, SITE_BYTES)) }
+  return { centsMax, turnCents, site: toBase64url(addressHash.subarray(0, SITE_BYTES)) }
 }
 
 /**
  * Lists the edges that a client may use, best first. `own` is the edge that received this request,
  * so it is assumed to be near the client.
  */
-function rankRelays(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
+function rankRelays(
+  own: string,
+  named: readonly NamedEdge[],
+  clientRegion: Region | undefined,
+): Relay[] {
   const others = named.filter(({ url }) => url !== own)
   const totalWeight = 1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)
   const meanWeight = totalWeight / (1 + others.length)
@@ -157,10 +163,13 @@ function rankRelays(own: string, named: readonly NamedEdge[], region: Region | u
   // An edge with more weight has more capacity, so its relative load is lower.
   const relativeLoad = (weight = 1) => meanWeight / (meanWeight + weight)
   const edges = [
-    { relay: { url: own }, score: relayScore({ region, load: relativeLoad() }, region) },
-    ...others.map(({ url, region: edgeRegion, weight }) => ({
-      relay: edgeRegion === undefined ? { url } : { url, region: edgeRegion },
-      score: relayScore({ region: edgeRegion, load: relativeLoad(weight) }, region),
+    {
+      relay: { url: own },
+      score: relayScore({ region: clientRegion, load: relativeLoad() }, clientRegion),
+    },
+    ...others.map(({ url, region, weight }) => ({
+      relay: region === undefined ? { url } : { url, region },
+      score: relayScore({ region, load: relativeLoad(weight) }, clientRegion),
     })),
   ]
 

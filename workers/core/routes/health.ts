@@ -81,6 +81,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   }
 }
 
+/** The outcome of one call to a Durable Object. */
 interface Check<Value> {
   readonly status: 'ok' | 'quota' | 'unavailable'
   readonly reason?: string
@@ -124,6 +125,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   })
 }
 
+/** Builds the response from the deciding check and this isolate's recent load shedding. */
 function respond(c: EdgeContext, checked: Check<unknown>, details: object): Response {
   const cause = shedder.shedding(Date.now())
   const shedding = cause && SHEDDING_REASONS[cause]

@@ -17,6 +17,7 @@ import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import * as s from '../schema.ts'
 
+const NO_LABELS: Labels = ''
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 export const metricsRoutes: Routes = {
@@ -55,12 +56,12 @@ async function metrics(c: EdgeContext): Promise<Response> {
   page.gauge(
     'waypost_isolate_start_time_seconds',
     'Unix time at which this isolate handled its first request.',
-    [['', startedAtSeconds]],
+    [[NO_LABELS, startedAtSeconds]],
   )
 
   const { bits } = await admissionContext(c.env)
   page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [
-    ['', bits(nowMs)],
+    [NO_LABELS, bits(nowMs)],
   ])
 
   writeRequests(page)

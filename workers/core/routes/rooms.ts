@@ -1,5 +1,6 @@
-// The route that opens a room's WebSocket. For group rooms it also adds the member's coarse
-// location and network to the join frame (see protocol/core/room/origin.ts).
+// The route that opens a room's WebSocket. For groups, the hidden rooms in which the peers of a
+// topic meet, it also adds the member's coarse location and network to the join frame (see
+// protocol/core/room/origin.ts).
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'

@@ -112,6 +112,7 @@ async function turn(c: EdgeContext): Promise<Response> {
   return c.json(body)
 }
 
+/** Uses the operator's own TURN servers if there are any, and otherwise Cloudflare's service. */
 async function issueCredentials(
   c: EdgeContext,
   expiresAtMs: number,
@@ -154,7 +155,8 @@ function mergeServers(
   issued: readonly IceServer[],
 ): readonly IceServer[] {
   const known = new Set(configured.flatMap(listUrls))
-  const isNew = (url: string) => !(url.startsWith('stun') && known.has(url))
+  const isDuplicateStun = (url: string) => url.startsWith('stun') && known.has(url)
+  const isNew = (url: string) => !isDuplicateStun(url)
 
   const additional = issued
     .map((server) => ({ ...server, urls: listUrls(server).filter(isNew) }))

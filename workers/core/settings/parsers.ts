@@ -65,6 +65,7 @@ export function parseCents(text: string): number | undefined {
   return /^\d{1,9}(\.\d+)?$/.test(text) ? Number(text) : undefined
 }
 
+/** Unlike the other parsers, this one throws, with an error that does not quote the secret. */
 export function parseHeaders(name: string, text: string): Readonly<Record<string, string>> {
   if (text === '') {
     return {}
@@ -73,6 +74,7 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
   const headers = parseJsonFields(text) as Record<string, string> | undefined
   const hasOnlyStrings =
     headers !== undefined && Object.values(headers).every((value) => typeof value === 'string')
+  // The `Headers` constructor throws if a name or a value is not valid in HTTP.
   if (hasOnlyStrings && unlessThrown(() => new Headers(headers))) {
     return headers
   }
@@ -80,6 +82,7 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
   throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }
 
+/** Parses a list such as `a.example=weur,b.example=apac`. */
 export function parseTurnRegions(text: string): ReadonlyMap<string, Region> | undefined {
   const regions = new Map<string, Region>()
   const entries = text === '' ? [] : text.split(',')

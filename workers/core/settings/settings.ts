@@ -268,22 +268,18 @@ export const TWO_TURN_SERVICES =
  * they have disabled that provider.
  */
 export function turnProblem(settings: TurnSettings): string | undefined {
-  const {
-    TURN_KEY_ID: keyId,
-    TURN_KEY_API_TOKEN: token,
-    TURN_URLS: urls,
-    TURN_SECRET: secret,
-  } = settings
+  const usesCloudflare = settings.TURN_KEY_ID !== ''
+  const usesOwnServers = settings.TURN_URLS.length > 0
 
-  if (keyId !== '' && urls.length > 0) {
+  if (usesCloudflare && usesOwnServers) {
     return TWO_TURN_SERVICES
   }
 
-  if (keyId !== '' && token === '') {
+  if (usesCloudflare && settings.TURN_KEY_API_TOKEN === '') {
     return describeMissingSecret('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
   }
 
-  if (urls.length > 0 && secret === '') {
+  if (usesOwnServers && settings.TURN_SECRET === '') {
     return describeMissingSecret('TURN_URLS', 'TURN_SECRET')
   }
 

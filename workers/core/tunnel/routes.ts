@@ -2,6 +2,10 @@
 // WebSockets. The Worker opens the socket through the same route that a WebSocket client would use.
 // The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
 // docs/decisions/0008-transports.md.
+//
+// The response that opens a tunnel streams events to the client. The client's later requests may
+// reach any isolate, so they pass through the tunnel's *inbox*, a Durable Object that forwards them
+// to the request that holds the stream. The tunnel's *key* names that inbox.
 
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -94,6 +98,7 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
     return refuseMalformed(c)
   }
 
+  // A refused socket only has to deliver its reason, which needs no inbox.
   const inbox = wasRefused(response) ? undefined : await openInbox(c)
   return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
 }
@@ -106,6 +111,7 @@ async function addSocket(c: EdgeContext): Promise<Response> {
     return refuseMalformed(c)
   }
 
+  // This header holds the tunnel's key, which the socket's route must not take for a credential.
   const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
   return forward(c, { socket: Number(socket), upgrade: { ...upgrade, headers } })
 }

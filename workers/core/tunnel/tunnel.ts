@@ -35,8 +35,10 @@ export type InboxMessage =
   | { readonly socket: number; readonly text: string }
   | { readonly isGoodbye: true }
 
+/** The tunnel's connection to its `TunnelInbox`, and what it needs from the request's context. */
 export interface Inbox {
   readonly socket: WebSocket
+  /** The credential with which the client posts to this tunnel. */
   readonly key: string
   /** Resolves to null if the route has no socket. */
   connect(upgrade: Upgrade): Promise<WebSocket | null>
@@ -70,32 +72,36 @@ export class Tunnel {
    * and dropped.
    */
   readonly events = new ReadableStream<Uint8Array>(
-    { pull: (controller) => this.#pull(controller), cancel: () => this.#cancel() },
+    { pull: (controller) => this.#pull(controller), cancel: () => this.#onClientGone() },
     { highWaterMark: 0 },
   )
+  /** The client refers to each socket by a number of its choice. The first one is 0. */
   readonly #sockets = new Map<number, CarriedSocket>()
   readonly #inbox: Inbox | undefined
-  readonly #admitsUntilMs = Date.now() + TUNNEL_ADMITS_MS
+  readonly #acceptsSocketsUntilMs = Date.now() + TUNNEL_ADMITS_MS
   #openedCount = 0
-  #runsUntilMs = 0
+  #keptAliveUntilMs = 0
   #unread: string[] = []
   #unreadLength = 0
   #wakeReader = () => {}
+  /** An evicted tunnel has lost its buffered data, and closes at its next event. */
   #state: 'open' | 'evicted' | 'closed' = 'open'
 
   /** A refused socket has no inbox, because its tunnel only delivers the reason for the refusal. */
   constructor(first: WebSocket, inbox?: Inbox) {
     this.#inbox = inbox
-    inbox?.socket.addEventListener('message', ({ data }) => this.#receive(JSON.parse(`${data}`)))
+    inbox?.socket.addEventListener('message', ({ data }) =>
+      this.#onInboxMessage(JSON.parse(`${data}`)),
+    )
     inbox?.socket.addEventListener('close', () => this.#close())
     inbox?.socket.addEventListener('error', () => this.#close())
     inbox?.socket.accept()
 
-    this.#reserve(0)
+    this.#reserveNumber(0)
     this.#attach(0, first)
   }
 
-  #receive(message: InboxMessage): void {
+  #onInboxMessage(message: InboxMessage): void {
     if (this.#state !== 'open') {
       this.#close()
     } else if ('isGoodbye' in message) {
@@ -107,13 +113,15 @@ export class Tunnel {
     }
   }
 
+  /** Opens another socket. A client that exceeds the limits or reuses a number loses its tunnel. */
   async #open(number: number, upgrade: Upgrade): Promise<void> {
-    const isUsedUp = this.#openedCount >= TUNNEL_SOCKETS_MAX || Date.now() > this.#admitsUntilMs
+    const isUsedUp =
+      this.#openedCount >= TUNNEL_SOCKETS_MAX || Date.now() > this.#acceptsSocketsUntilMs
     if (isUsedUp || this.#sockets.has(number)) {
       return this.#close()
     }
 
-    this.#reserve(number)
+    this.#reserveNumber(number)
 
     let webSocket: WebSocket | null | undefined
     try {
@@ -127,11 +135,12 @@ export class Tunnel {
     }
   }
 
-  #reserve(number: number): void {
+  #reserveNumber(number: number): void {
     this.#openedCount += 1
     this.#sockets.set(number, { posted: new LineSplitter() })
   }
 
+  /** Starts forwarding a socket's events, and tells the client that the socket is open. */
   #attach(number: number, webSocket: WebSocket): void {
     webSocket.binaryType = 'arraybuffer'
     webSocket.accept()
@@ -220,6 +229,7 @@ export class Tunnel {
     return this.#unread.length === 0 && this.#state === 'open'
   }
 
+  /** Hands the stream its next event, or a heartbeat if none comes in time. */
   async #pull(controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
     if (this.#isIdle) {
       const { promise, resolve } = Promise.withResolvers<void>()
@@ -229,7 +239,7 @@ export class Tunnel {
       clearTimeout(timer)
     }
 
-    this.#outliveNextWrite()
+    this.#keepRequestAlive()
 
     if (this.#isIdle) {
       return controller.enqueue(utf8(HEARTBEAT))
@@ -239,6 +249,7 @@ export class Tunnel {
     // longer counted.
     const text = this.#unread.shift()
     if (text === undefined) {
+      // The tunnel is no longer open, and the client has read everything.
       this.#close()
       return controller.close()
     }
@@ -250,7 +261,8 @@ export class Tunnel {
 
   /**
    * Closes a socket, and the tunnel with its last one. Unless the client has announced that it is
-   * leaving, the close code tells a room to wait for the client to reconnect.
+   * leaving, the close code tells a room to wait for the client to reconnect. `event` is sent to
+   * the client, and `code` to the object.
    */
   #closeSocket(number: number, event = BROKEN, code = CLOSE_RECONNECTING): void {
     const isLeaving = code === CLOSE_NORMAL || code === CLOSE_REVOKED
@@ -303,15 +315,16 @@ export class Tunnel {
   }
 
   /** The runtime ends a request when a write fails, unless the request has other work pending. */
-  #outliveNextWrite(): void {
+  #keepRequestAlive(): void {
     const nowMs = Date.now()
-    if (this.#runsUntilMs < nowMs + GOODBYE_WAIT_MS) {
-      this.#runsUntilMs = nowMs + 2 * GOODBYE_WAIT_MS
+    if (this.#keptAliveUntilMs < nowMs + GOODBYE_WAIT_MS) {
+      this.#keptAliveUntilMs = nowMs + 2 * GOODBYE_WAIT_MS
       this.#inbox?.waitUntil(sleep(2 * GOODBYE_WAIT_MS))
     }
   }
 
-  #cancel(): void {
+  /** The client has stopped reading. Its goodbye may still come, so we wait before closing. */
+  #onClientGone(): void {
     const end = () => {
       this.#evict()
       this.#close()

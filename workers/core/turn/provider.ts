@@ -77,9 +77,9 @@ export async function fetchCloudflareServers(
   env: Env,
   holder: string,
 ): Promise<readonly IceServer[] | UpstreamFailure> {
-  const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token } = settings(env)
+  const { TURN_KEY_ID, TURN_KEY_API_TOKEN } = settings(env)
   const limits = fixedLimits({ TURN_API_BASE, TURN_LIFETIME_MS }, env)
-  const address = turnCredentialsUrl(limits.TURN_API_BASE, keyId)
+  const address = turnCredentialsUrl(limits.TURN_API_BASE, TURN_KEY_ID)
 
   let response: Response
   let body: Uint8Array | undefined
@@ -87,7 +87,10 @@ export async function fetchCloudflareServers(
   try {
     response = await fetch(address, {
       method: 'POST',
-      headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
+      headers: {
+        Authorization: `Bearer ${TURN_KEY_API_TOKEN}`,
+        'Content-Type': 'application/json',
+      },
       body: JSON.stringify({
         ttl: Math.floor(limits.TURN_LIFETIME_MS / 1_000),
         customIdentifier: holder.slice(0, IDENTIFIER_LENGTH_MAX),
@@ -112,7 +115,7 @@ export async function fetchCloudflareServers(
 
   const fields = parseJsonFields(new TextDecoder().decode(body))
   const servers = parseIceServers(fields?.iceServers) ?? []
-  const usable = servers.map(withoutBlocked).filter(({ urls }) => urls.length > 0)
+  const usable = servers.map(withoutBlockedPort).filter(({ urls }) => urls.length > 0)
 
   const hasCredentials = usable.some(({ username, credential }) => username && credential)
   return hasCredentials ? usable : 'turn-refused'
@@ -122,7 +125,7 @@ export async function fetchCloudflareServers(
  * Removes URLs on port 53. Browsers block that port, but still wait for the connection attempt to
  * time out.
  */
-function withoutBlocked(server: IceServer): IceServer {
+function withoutBlockedPort(server: IceServer): IceServer {
   return { ...server, urls: [server.urls].flat().filter((url) => !/:53(\?|$)/.test(url)) }
 }
 

@@ -1,0 +1,80 @@
+// Both ends of a link report it to their room. This file merges the two reports into one.
+
+import type { LinkQuality } from '../core/link/link-meter.ts'
+import { type Link, shorterRoundTrip } from './room-detail.ts'
+
+/**
+ * A room lists at most this many links, and the quality of fewer still, so that its report always
+ * fits into one row.
+ */
+const LISTED_LINKS_MAX = 24_000
+const LINK_QUALITIES_MAX = 2_000
+
+/** A link as one end reported it. It is a tuple, because a socket's attachment is small. */
+export type MemberLink = readonly [
+  address: number,
+  isDirect: boolean,
+  rttMs: number | null,
+  quality?: LinkQuality,
+]
+
+interface ReportingMember {
+  readonly address: number
+  readonly links: readonly MemberLink[]
+}
+
+/**
+ * Returns the links between these members, which it refers to by index. A link counts as relayed if
+ * either end says so. The shorter of the two round-trip times is used, so that a single peer cannot
+ * make a link look slow.
+ */
+export function mergeLinks(members: readonly ReportingMember[]): Link[] {
+  const indexByAddress = new Map(members.map(({ address }, index) => [address, index]))
+  const merged = new Map<number, Link>()
+
+  for (const [from, { links }] of members.entries()) {
+    // Duplicate links are removed, because a member that reported a link twice would otherwise
+    // appear to be both of its ends.
+    const linksByAddress = new Map(links.map((link) => [link[0], link]))
+
+    for (const [otherAddress, isDirect, rttMs, ownQuality] of linksByAddress.values()) {
+      const to = indexByAddress.get(otherAddress)
+      if (to === undefined || to === from) {
+        continue
+      }
+
+      const a = Math.min(from, to)
+      const b = Math.max(from, to)
+      const key = a * members.length + b
+
+      // The other end's report of this link, if we have come across it already.
+      const first = merged.get(key)
+      const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
+
+      const path = isDirect ? firstPath : 'relay'
+      const bestMs = shorterRoundTrip(rttMs, firstRttMs)
+      const isOneSided = first === undefined
+      const quality = merged.size < LINK_QUALITIES_MAX ? mergeQuality(ownQuality, firstQuality) : {}
+      merged.set(key, [a, b, path, bestMs, isOneSided, quality])
+    }
+  }
+
+  return [...merged.values()].slice(0, LISTED_LINKS_MAX)
+}
+
+/** Each end measures its own direction, and a link is only as good as its worse direction. */
+function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuality {
+  const worse = {
+    jitterMs: Math.max,
+    loss: Math.max,
+    bandwidthKbps: Math.min,
+    reliability: Math.min,
+  }
+
+  const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
+    const known = [one[name], other[name]].filter((value) => value !== undefined)
+    return known.length === 0 ? [] : [[name, worse[name](...known)]]
+  })
+
+  return Object.fromEntries(entries)
+}
