@@ -18,12 +18,14 @@ import {
 } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
 import { type Duplex, pipeline, type Writable } from 'node:stream'
+import { CoalescingRequest } from './coalescing-request.ts'
 import { CommandError } from './command-error.ts'
 import { HttpConnections } from './http-connections.ts'
 import { ThrottledLog } from './throttled-log.ts'
 import { MessagePool } from './unfinished-messages.ts'
 
 const SERVER_OPTIONS = {
+  IncomingMessage: CoalescingRequest,
   headersTimeout: 15_000,
   // The edge has its own deadlines for bodies, and an application may accept long uploads.
   requestTimeout: 0,
@@ -126,6 +128,13 @@ export class FrontServer {
   }
 
   #accept(client: Socket): void {
+    // A connection that has been reset has no address, but its request can still be read, and would
+    // escape the limits for each address. Node remembers an address that has been read once.
+    if (client.remoteAddress === undefined) {
+      client.destroy()
+      return
+    }
+
     client.on('error', (error) => this.#report("a client's connection failed", error))
     client.on('close', () => {
       this.#connections.delete(client)

@@ -226,7 +226,7 @@ export class SecureLink {
           return
         }
 
-        state.attached = { session, number: effect.number }
+        state.attached = { session, number: effect.pathNumber }
         return state.receivedOn.clear()
       }
 
@@ -267,7 +267,7 @@ export class SecureLink {
       this.#listener.pathUp(via, effect.roundTripMs)
     }
 
-    if (effect.first) {
+    if (effect.sendsFirst) {
       this.#getWriter(state, 'control')?.sendEmpty()
     }
   }

@@ -19,8 +19,8 @@ export interface Claims {
  * presence appears. `join()` then needs an initial value for each required field. A room of another
  * kind can have its own type, as in `join<Player>('game', { presence })`.
  *
- * Types do not check what arrives. A peer can send anything, and the presence is empty if the peer
- * is your server, lacks the right to have one, or has not sent it in time.
+ * In `peer.presence` every field is optional, because a peer may show no presence. Types do not
+ * check what arrives, so a dishonest peer can send anything.
  *
  * @example
  * declare module 'waypost' {
@@ -48,6 +48,10 @@ export interface Presence {}
  */
 // biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
 export interface Channels {}
+
+// The types below test for two special cases. `keyof X extends never` is true if the application
+// has declared nothing in `X`. `[Name] extends [never]` is true if the caller has given the
+// message's type itself. The brackets keep TypeScript from distributing over `never`.
 
 /** An object with arbitrary fields. */
 export type Fields = Record<string, unknown>

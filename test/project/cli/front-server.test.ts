@@ -1,5 +1,6 @@
 // Tests the server in front of workerd with hostile clients, against a stand-in for workerd.
 
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -28,10 +29,14 @@ beforeEach(() => {
 
 async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
   const upstream: Socket[] = []
+  const requests: string[] = []
   const workerd = createServer((socket) => {
     upstream.push(socket)
     socket.on('error', () => socket.destroy())
-    socket.once('data', (bytes) => socket.write(ANSWERS[String(bytes).split(' ')[1] ?? ''] ?? ''))
+    socket.once('data', (bytes) => {
+      requests.push(String(bytes))
+      socket.write(ANSWERS[String(bytes).split(' ')[1] ?? ''] ?? '')
+    })
   })
 
   await once(workerd.listen(0, '127.0.0.1'), 'listening')
@@ -70,7 +75,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
     return socket
   }
 
-  return { upstream, send, exchange, hold }
+  return { port, upstream, requests, send, exchange, hold }
 }
 
 const until = (isDone: () => boolean) =>
@@ -106,6 +111,20 @@ it.each([
 
   await until(() => socket.closed || upstream.length > 0)
   expect(upstream.length).toBe(0)
+})
+
+// The edge does not limit requests without an address.
+it('does not forward a request whose connection was reset before its address was known', async () => {
+  const { port, requests, exchange } = await start()
+  const program = `
+    const socket = require('node:net').connect(${port}, '127.0.0.1')
+    socket.write(${JSON.stringify(head('GET /held'))}, () => socket.resetAndDestroy())`
+
+  // The server cannot accept the connection while this call blocks.
+  execFileSync(process.execPath, ['-e', program])
+
+  await exchange(head('GET /'), '200 OK')
+  expect(requests).not.toContainEqual(expect.stringContaining('cf-connecting-ip: \r\n'))
 })
 
 it('survives odd answers, and logs each kind of failure only once', async () => {
@@ -151,6 +170,29 @@ it('closes a connection whose body is still unfinished after the answer', async 
 
   await until(() => unfinished.socket.closed)
   expect(finished.socket.closed).toBe(false)
+})
+
+// A queued chunk takes hundreds of bytes of memory, however small it is.
+it('joins the tiny chunks of a body', async () => {
+  const { upstream, requests, hold } = await start()
+  const socket = await hold('Transfer-Encoding: chunked')
+  await until(() => requests.length > 0)
+
+  let body = ''
+  upstream[0]?.on('data', (bytes) => {
+    body += bytes
+  })
+
+  socket.write('1\r\nw\r\n')
+  await until(() => body.includes('w'))
+
+  const large = `30000\r\n${'y'.repeat(0x30000)}\r\n`
+  socket.write(`${'1\r\nx\r\n'.repeat(5_000)}${large}1\r\nz\r\n0\r\n\r\n`)
+  await until(() => body.endsWith('\r\n0\r\n\r\n'))
+
+  const chunks = body.match(/[w-z]+/g) ?? []
+  expect(chunks.join('')).toBe(`w${'x'.repeat(5_000)}${'y'.repeat(0x30000)}z`)
+  expect(chunks.length).toBeLessThan(200)
 })
 
 it('makes room by closing the HTTP connection with the oldest request', async () => {
