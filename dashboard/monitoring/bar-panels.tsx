@@ -12,7 +12,7 @@ const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', l
 type Backlog = NetworkHealth['backlog']
 
 interface QueueProps extends PollingProps {
-  /** The clients' send queues. This comes from /network/health, which is polled more often. */
+  /** It comes with the health, which is polled more often than the statistics of mail. */
   readonly backlog: Backlog | undefined
 }
 
@@ -61,8 +61,7 @@ function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   return `${plural(total.depth, 'message')} (${bytes(total.bytes)}) ${where}.${oldest}`
 }
 
-/** A readable name for each code with which the edge refuses a request. */
-const REFUSALS: Readonly<Record<string, string>> = {
+const REFUSAL_LABELS: Readonly<Record<string, string>> = {
   'rate-limited': 'Too many requests',
   'too-large': 'Too large',
   'over-quota': 'Mailbox full',
@@ -88,7 +87,7 @@ const REFUSALS_SHOWN_MAX = 8
 export function RefusalsPanel({ refusals, traffic: { refused, windowMs } }: NetworkHealth) {
   const bars = Object.entries(refusals).map(([code, value]) => ({
     kind: 'refused',
-    name: code in REFUSALS ? `${REFUSALS[code]} (${code})` : code,
+    name: code in REFUSAL_LABELS ? `${REFUSAL_LABELS[code]} (${code})` : code,
     value,
   }))
 

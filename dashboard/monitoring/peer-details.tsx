@@ -123,13 +123,13 @@ function BanStatus({ network, id, isActive }: { network: string; id: string; isA
 
   // A peer that has just left is unknown to the edge, but can still be banned.
   const hasLeft = failure?.code === 'no-such-peer'
-  const isLoaded = failure === undefined && value !== undefined
+  const isLoaded = !failure && value !== undefined
   const canChange = isLoaded || hasLeft
-  const isBanned = !failure && Boolean(value?.blacklisted)
+  const isBanned = isLoaded && Boolean(value?.blacklisted)
 
   return (
     <div>
-      <Note>{failure?.message ?? (value && describeBan(value))}</Note>
+      <Note>{failure?.message ?? (value && describeBanStatus(value))}</Note>
       {isAdmin && canChange && (
         <BanControls network={network} id={id} isBanned={isBanned} onChanged={reload} />
       )}
@@ -139,7 +139,6 @@ function BanStatus({ network, id, isActive }: { network: string; id: string; isA
 
 /** Returns a peer's links, fastest first, each with the peer at its other end. */
 function findLinks({ topology: { peers, links }, peer }: PeerProps) {
-  // A link names its two ends, `a` and `b`, by their indexes in `peers`.
   const index = peers.indexOf(peer)
 
   return links
@@ -180,7 +179,7 @@ function describeLink(peer: string, link: TopologyLink): string {
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
-function describeBan({ seenAtMs, blacklisted }: PeerInfo): string {
+function describeBanStatus({ seenAtMs, blacklisted }: PeerInfo): string {
   const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
   if (blacklisted === null) {
     return `${seen}Not banned.`

@@ -10,6 +10,7 @@ import { peerLabel, roomLabel } from './labels.ts'
 import type { Topology, TopologyPeer } from './responses.ts'
 
 const PAGE_SIZE = 100
+/** How far Page Up and Page Down move the selection. */
 const PAGE_KEY_ROWS = 10
 const ROOM_CHARS_MAX = 40
 
@@ -36,7 +37,7 @@ export function PeerList(props: PeerListProps) {
     setShownMax(PAGE_SIZE)
   }
 
-  // From the search field, Enter or the down arrow moves on to the first result.
+  /** Moves the focus from the search field to the first result. */
   function enterList(event: KeyboardEvent) {
     if (event.key === 'Enter' || event.key === 'ArrowDown') {
       event.preventDefault()
@@ -121,7 +122,7 @@ function PeerOptions({ list, peers, topology, selected, onSelect, onHover }: Pee
   )
 }
 
-/** Returns undefined if the key does not move the selection. `current` is -1 without one. */
+/** Returns undefined if the key does not move the selection. */
 function indexAfterKey(key: string, current: number, last: number): number | undefined {
   const targets: Readonly<Record<string, number>> = {
     ArrowDown: current + 1,
@@ -136,7 +137,7 @@ function indexAfterKey(key: string, current: number, last: number): number | und
   return target === undefined ? undefined : Math.max(0, Math.min(last, target))
 }
 
-/** Returns the peers that match the query. Those with a name come first, in order of that name. */
+/** Returns the peers that match a lower-case query. Those with a name come first. */
 function findPeers(topology: Topology, query: string): TopologyPeer[] {
   function matches(peer: TopologyPeer): boolean {
     const places = [peer.region, describePlace(topology, peer), ...roomNames(topology, peer)]

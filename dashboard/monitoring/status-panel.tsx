@@ -77,14 +77,13 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
 function Tiles(health: NetworkHealth) {
   const { peers, peerStatus, rooms, meshes, links, traffic, dht, consensus } = health
   const linkCount = links.direct + links.relay
-  const directShare =
-    linkCount === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / linkCount)} %`
+  const direct = linkCount === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / linkCount)} %`
 
   // The rate is rounded down, so that 100 % means that nothing was lost.
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
 
-  const usesConsensus = consensus.decisions > 0 || consensus.participation !== null
+  const hasAgreements = consensus.decisions > 0 || consensus.participation !== null
   const otherStatuses = (['degraded', 'unhealthy', 'disconnected'] as const).map(
     (status) => `${count(peerStatus[status])}\u00a0${status}`,
   )
@@ -104,7 +103,7 @@ function Tiles(health: NetworkHealth) {
       />
       <Tile
         name="Direct links"
-        value={directShare}
+        value={direct}
         detail={`${count(links.direct)} of ${count(linkCount)}`}
       />
       <Tile
@@ -127,7 +126,7 @@ function Tiles(health: NetworkHealth) {
         value={count(dht.records)}
         detail={`${count(dht.gets)} gets, ${count(dht.found)} found; ${count(dht.puts)} puts`}
       />
-      {usesConsensus && (
+      {hasAgreements && (
         <Tile
           name="Time to a decision"
           value={latency(consensus.meanDecisionMs)}

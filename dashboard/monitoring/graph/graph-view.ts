@@ -11,19 +11,10 @@ import {
   zoomIdentity,
 } from 'd3-zoom'
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
-import { peerGroup } from '../labels.ts'
-import type { Topology, TopologyLink } from '../responses.ts'
-import { draw } from './canvas-renderer.ts'
+import type { Topology } from '../responses.ts'
+import { draw, type Emphasis, type Palette, radiusAt, readPalette } from './canvas-renderer.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
-import { type Palette, readPalette } from './palette.ts'
-import {
-  type Emphasis,
-  linkGroups,
-  peerPosition,
-  radiusAt,
-  roomHulls,
-  type Scene,
-} from './scene.ts'
+import { buildScene, peerPosition, roomHulls, type Scene } from './scene.ts'
 
 type OnSelect = (peer: string | undefined) => void
 
@@ -34,9 +25,8 @@ const FIT_SCALE_MAX = 1.6
 /** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
 const ASPECT_CHANGE_MAX = 0.25
 const HULLS_EVERY_MS = 100
-/** How close the pointer must be to a peer to hit it. */
 const HIT_PIXELS = 12
-const KEY_STEP = 60
+const KEY_PAN_PIXELS = 60
 const KEY_ZOOM = 1.3
 
 export class GraphView {
@@ -53,18 +43,18 @@ export class GraphView {
   readonly #reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
-  /** What is drawn. It lags behind `#topology` until the worker has sent positions for that. */
+  /** What is drawn. It lags behind `#topology` until the worker has laid that out. */
   #scene: Scene | undefined
   #topology: Topology | undefined
   #selected: string | undefined
   #hovered: string | undefined
   #emphasizedGroup: string | undefined
-  /** Counts the layouts that we have requested, as the worker does, to ignore outdated results. */
-  #lastTask = 0
+  /** The worker numbers its tasks in the same way, so that outdated layouts can be ignored. */
+  #latestTaskNumber = 0
   /** The aspect ratio of the canvas when the layout was last computed. */
   #layoutAspectRatio = 1
-  #frame: number | undefined
-  #hullsAtMs = 0
+  #animationFrame: number | undefined
+  #hullsUpdatedAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
@@ -94,7 +84,6 @@ export class GraphView {
     this.#resizeObserver.observe(canvas)
   }
 
-  /** Shows a topology. It is laid out again only if its peers, rooms or links have changed. */
   show(topology: Topology): void {
     const previous = this.#topology
     this.#topology = topology
@@ -138,7 +127,7 @@ export class GraphView {
     this.#zoom.scaleBy(select(this.#canvas), factor)
   }
 
-  /** Zooms and pans so that the whole graph is visible, and keeps it so while the layout moves. */
+  /** Centres the whole graph, and keeps it fitted while the layout changes. */
   fit(): void {
     this.#isFitted = true
 
@@ -165,12 +154,12 @@ export class GraphView {
   // ---- layout and drawing
 
   get #aspectRatio(): number {
-    // A hidden canvas has no size, and keeps the ratio of the last layout.
+    // A hidden canvas has no size, and keeps its last ratio.
     return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#layoutAspectRatio
   }
 
   #layOut({ peers, rooms, links }: Topology): void {
-    this.#lastTask++
+    this.#latestTaskNumber++
     this.#layoutAspectRatio = this.#aspectRatio
 
     const task: LayoutTask = {
@@ -185,25 +174,25 @@ export class GraphView {
     this.#worker.postMessage(task)
   }
 
-  /** Takes the worker's next positions, which arrive once per frame until the layout settles. */
   #onLayout({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
-    if (task !== this.#lastTask || topology === undefined) {
+    if (task !== this.#latestTaskNumber || topology === undefined) {
       return
     }
 
     const before = this.#scene
-    const isNew = before?.topology !== topology
+    const isNewTopology = before?.topology !== topology
     const nowMs = performance.now()
 
     // Room outlines are expensive, so they are updated less often while peers are moving.
-    const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > HULLS_EVERY_MS
-    if (redoHulls) {
-      this.#hullsAtMs = nowMs
+    const shouldUpdateHulls =
+      isNewTopology || settled || nowMs - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
+    if (shouldUpdateHulls) {
+      this.#hullsUpdatedAtMs = nowMs
     }
 
-    const hulls = redoHulls ? roomHulls(topology, positions) : before.hulls
-    this.#scene = isNew
+    const hulls = shouldUpdateHulls ? roomHulls(topology, positions) : before.hulls
+    this.#scene = isNewTopology
       ? { ...buildScene(topology, positions), hulls }
       : { ...before, positions, hulls }
     this.#canvas.dataset.settled = String(settled && positions.length > 0)
@@ -235,26 +224,30 @@ export class GraphView {
   }
 
   #drawSoon(): void {
-    this.#frame ??= requestAnimationFrame(() => {
-      this.#frame = undefined
+    this.#animationFrame ??= requestAnimationFrame(() => {
+      this.#animationFrame = undefined
       this.#draw()
     })
   }
 
   #draw(): void {
-    const { clientWidth, clientHeight } = this.#canvas
-    if (this.#scene === undefined || clientWidth === 0) {
+    const width = this.#canvas.clientWidth
+    const height = this.#canvas.clientHeight
+    if (this.#scene === undefined || width === 0) {
       return
     }
 
     this.#palette ??= readPalette(this.#canvas)
-
-    const pixelRatio = this.#canvas.width / clientWidth
+    const { x, y, k: scale } = this.#transform
+    const pixelRatio = this.#canvas.width / width
     this.#context.setTransform(pixelRatio, 0, 0, pixelRatio, 0, 0)
-
-    const { x, y, k } = this.#transform
-    const view = { width: clientWidth, height: clientHeight, x, y, scale: k }
-    draw(this.#context, this.#scene, view, this.#emphasis(), this.#palette)
+    draw(
+      this.#context,
+      this.#scene,
+      { width, height, x, y, scale },
+      this.#emphasis(),
+      this.#palette,
+    )
   }
 
   #emphasis(): Emphasis {
@@ -278,6 +271,7 @@ export class GraphView {
     this.#drawSoon()
   }
 
+  /** Returns the id of the peer nearest to the pointer, if it is close enough to be meant. */
   #peerAt(event: MouseEvent): string | undefined {
     if (this.#scene === undefined) {
       return undefined
@@ -313,10 +307,10 @@ export class GraphView {
 
   #onKey(event: KeyboardEvent): void {
     const actions: Readonly<Record<string, () => void>> = {
-      ArrowLeft: () => this.#pan(KEY_STEP, 0),
-      ArrowRight: () => this.#pan(-KEY_STEP, 0),
-      ArrowUp: () => this.#pan(0, KEY_STEP),
-      ArrowDown: () => this.#pan(0, -KEY_STEP),
+      ArrowLeft: () => this.#pan(KEY_PAN_PIXELS, 0),
+      ArrowRight: () => this.#pan(-KEY_PAN_PIXELS, 0),
+      ArrowUp: () => this.#pan(0, KEY_PAN_PIXELS),
+      ArrowDown: () => this.#pan(0, -KEY_PAN_PIXELS),
       '+': () => this.zoomBy(KEY_ZOOM),
       '=': () => this.zoomBy(KEY_ZOOM),
       '-': () => this.zoomBy(1 / KEY_ZOOM),
@@ -325,7 +319,8 @@ export class GraphView {
     }
 
     const action = actions[event.key]
-    if (action === undefined || event.ctrlKey || event.metaKey || event.altKey) {
+    const isBrowserShortcut = event.ctrlKey || event.metaKey || event.altKey
+    if (action === undefined || isBrowserShortcut) {
       return
     }
 
@@ -335,7 +330,7 @@ export class GraphView {
 
   #pan(x: number, y: number): void {
     this.#isFitted = false
-    const scale = this.#transform.k
+    const { k: scale } = this.#transform
     this.#zoom.translateBy(select(this.#canvas), x / scale, y / scale)
   }
 }
@@ -362,18 +357,6 @@ function boundingBox(positions: Float32Array) {
     top: Math.min(...ys),
     bottom: Math.max(...ys),
   }
-}
-
-function buildScene(topology: Topology, positions: Float32Array): Scene {
-  const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
-  const neighbours: TopologyLink[][] = topology.peers.map(() => [])
-
-  for (const link of topology.links) {
-    neighbours[link.a]?.push(link)
-    neighbours[link.b]?.push(link)
-  }
-
-  return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
 }
 
 /**

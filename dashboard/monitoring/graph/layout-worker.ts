@@ -47,7 +47,7 @@ interface Body extends SimulationNodeDatum {
 }
 
 /** A spring between two linked peers, or between a peer and its room. */
-type Pull = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
+type Spring = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
 
 const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
@@ -56,8 +56,8 @@ const GOLDEN_ANGLE = 2.4
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
 /**
- * d3 calls a simulation's temperature "alpha", and lowers it from 1 with each tick. An existing
- * layout restarts at `WARM`, so that it moves only a little. Below `COLD`, it has settled.
+ * The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has
+ * settled (`COLD`).
  */
 const WARM = 0.35
 const COLD = 0.012
@@ -69,9 +69,9 @@ let bodiesByKey = new Map<string, Body>()
 
 let nextStep: ReturnType<typeof setTimeout> | undefined
 
-self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(data))
+self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => startLayout(data))
 
-function begin(graph: LayoutTask): void {
+function startLayout(graph: LayoutTask): void {
   task++
   stretch = graph.stretch
   clearTimeout(nextStep)
@@ -84,7 +84,7 @@ function begin(graph: LayoutTask): void {
   const bodies = [...peers, ...rooms]
   bodiesByKey = new Map(bodies.map((body) => [body.key, body]))
 
-  const simulation = createSimulation(bodies, listPulls(graph, rooms))
+  const simulation = createSimulation(bodies, listSprings(graph, rooms))
   if (!isFirstLayout) {
     simulation.alpha(WARM)
   }
@@ -117,13 +117,13 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   }
 }
 
-function listPulls(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
-  const pulls: Pull[] = []
+function listSprings(graph: LayoutTask, rooms: readonly Body[]): Spring[] {
+  const springs: Spring[] = []
   for (let index = 0; index + 1 < graph.links.length; index += 2) {
     const source = peers[graph.links[index] ?? 0]
     const target = peers[graph.links[index + 1] ?? 0]
     if (source !== undefined && target !== undefined) {
-      pulls.push({ source, target, isToRoom: false })
+      springs.push({ source, target, isToRoom: false })
     }
   }
 
@@ -132,28 +132,28 @@ function listPulls(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
       const source = peers[index]
       const target = rooms[room]
       if (source !== undefined && target !== undefined) {
-        pulls.push({ source, target, isToRoom: true })
+        springs.push({ source, target, isToRoom: true })
       }
     }
   }
 
-  return pulls
+  return springs
 }
 
-function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
-  const link = forceLink<Body, Pull>(pulls).distance(({ isToRoom }) =>
+function createSimulation(bodies: Body[], springs: Spring[]): Simulation<Body, Spring> {
+  const link = forceLink<Body, Spring>(springs).distance(({ isToRoom }) =>
     isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peers.length <= 50 ? 22 : 8
   const defaultStrength = link.strength()
-  link.strength((pull, index, all) =>
-    pull.isToRoom ? 0.25 : 0.35 * defaultStrength(pull, index, all),
+  link.strength((spring, index, all) =>
+    spring.isToRoom ? 0.25 : 0.35 * defaultStrength(spring, index, all),
   )
 
-  // Bodies repel each other, rooms most of all, and must not overlap. A weak pull towards the
-  // origin keeps separate parts of the network in view.
+  // Springs attract, all bodies repel each other and must not overlap, and a weak force towards
+  // the origin keeps unconnected parts in view.
   return forceSimulation(bodies)
     .force('link', link)
     .force(
@@ -171,8 +171,8 @@ function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull>
     .stop()
 }
 
-/** Simulates for half a frame, sends the positions, and continues until the layout has settled. */
-function step(simulation: Simulation<Body, Pull>): void {
+/** Runs the simulation for half a frame, posts the positions, and repeats until it has settled. */
+function step(simulation: Simulation<Body, Spring>): void {
   const startedAtMs = performance.now()
   while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {
     simulation.tick()

@@ -1,36 +1,9 @@
-// The geometry of the graph: where its peers are, the outlines of its rooms, and its links sorted
-// by style. canvas-renderer.ts draws it. A peer's group is its tier (server, desktop or phone) or
-// else its region, and decides its colour.
+// Prepares a topology for drawing: it groups peers and links by their style, and computes the
+// outline of each room.
 
 import { polygonHull } from 'd3-polygon'
-import { roomLabel } from '../labels.ts'
+import { peerGroup, roomLabel } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
-
-const NODE_RADIUS = 5.5
-const ROOM_LABEL_CHARS = 28
-
-/**
- * These thresholds divide links into three latency classes, which are drawn in different styles.
- */
-export const FAST_MS = 60
-export const SLOW_MS = 180
-
-/** The distance between a room's outermost members and its outline. */
-export const HULL_PADDING = 20
-/** Offsets to 16 points on a circle of that radius. */
-const CIRCLE = Array.from({ length: 16 }, (_, step) => {
-  const angle = (step * Math.PI) / 8
-  return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
-})
-
-/** The size of the canvas, and how the graph is moved and scaled on it. */
-export interface View {
-  readonly width: number
-  readonly height: number
-  readonly x: number
-  readonly y: number
-  readonly scale: number
-}
 
 export type Point = [x: number, y: number]
 
@@ -45,12 +18,6 @@ export interface Scene {
   readonly groups: ReadonlyMap<string, readonly number[]>
   /** The links of each peer. */
   readonly neighbours: readonly (readonly TopologyLink[])[]
-}
-
-/** The highlighted part: a peer and the peers that it has links with, or a whole group. */
-export interface Emphasis {
-  readonly peer: number | undefined
-  readonly group: string | undefined
 }
 
 /** The outline around a room's members. `x` and `top` are the position of the highest one. */
@@ -73,20 +40,40 @@ export function peerPosition(positions: Float32Array, peer: number): Point {
   return [positions[peer * 2] ?? 0, positions[peer * 2 + 1] ?? 0]
 }
 
-/** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
-export function radiusAt(scale: number): number {
-  return NODE_RADIUS * Math.min(1.8, Math.max(0.7, scale ** -0.45))
-}
+/**
+ * These thresholds divide links into three latency classes, which are drawn in different styles.
+ */
+export const FAST_MS = 60
+export const SLOW_MS = 180
+export const HULL_PADDING = 20
+/** The offsets of sixteen points on a circle with the radius of the padding. */
+const CIRCLE = Array.from({ length: 16 }, (_, step) => {
+  const angle = (step * Math.PI) / 8
+  return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
+})
+const ROOM_LABEL_CHARS = 28
 
-/** A link gets the first style whose latency it exceeds, so faster links are bolder. */
 const LINK_STYLES = [
   { aboveMs: SLOW_MS, width: 0.7, alpha: 0.3 },
   { aboveMs: FAST_MS, width: 1, alpha: 0.45 },
-  { aboveMs: -Infinity, width: 1.6, alpha: 0.65 },
+  { aboveMs: -1, width: 1.6, alpha: 0.65 },
 ]
 
+/** The scene has no hulls yet, because they are costly and are updated separately. */
+export function buildScene(topology: Topology, positions: Float32Array): Scene {
+  const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
+  const neighbours: TopologyLink[][] = topology.peers.map(() => [])
+
+  for (const link of topology.links) {
+    neighbours[link.a]?.push(link)
+    neighbours[link.b]?.push(link)
+  }
+
+  return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
+}
+
 /** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
-export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
+function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
   const findStyle = ({ rttMs }: TopologyLink) =>
     LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
 
