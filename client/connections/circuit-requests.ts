@@ -1,6 +1,10 @@
 // Signs and verifies requests for a circuit between two peers. A request passes through the
 // relay that it names. Without the signature, any relay could occupy the receiver with a forged
 // request, and so make the relay that was really chosen appear to fail.
+//
+// A circuit is a path between two peers that leads through a third peer, the relay. `from`, `to`
+// and `relay` are endpoint keys. Each request has a number, so that the relay cannot replay an old
+// one.
 
 import {
   parseEndpointKey,
@@ -22,12 +26,13 @@ export const REQUEST = t.record({
   signature: t.bytes(SIZES.signature),
 })
 
+/** Resolves to the encoded request. Its signature covers both ends, the relay and the number. */
 export async function signRequest(
   { self }: FeatureHost,
   kind: RequestKind,
   to: string,
   { relay, number }: CircuitRoute,
-) {
+): Promise<Uint8Array> {
   const signed = utf8(`${kind} ${toEndpointKey(self)} ${relay} ${to} ${number}`)
   const signature = await self.key.sign(CONTEXT, signed)
   return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
@@ -43,7 +48,7 @@ export async function verifyRequest(
   from: string,
   relay: string,
   bytes: Uint8Array,
-) {
+): Promise<number | undefined> {
   const { hash, signatures } = host.suite
   const request = t.tryDecode(REQUEST, bytes)
   if (request === undefined) {
@@ -51,6 +56,8 @@ export async function verifyRequest(
   }
 
   const { number, publicKey, signature } = request
+
+  // A peer id is a hash, so the request carries the public key, which must match that id.
   const isSendersKey = await isKeyOf(hash, parsePeerId(parseEndpointKey(from).id), publicKey)
   if (!isSendersKey) {
     return undefined

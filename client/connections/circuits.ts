@@ -4,6 +4,9 @@
 // The members of a room choose their relay peer with protocol/connections/relay-table.ts. In an
 // overlay, it is the neighbour that introduced the two. Neither is trusted: a circuit opens only
 // for a request that the other end has signed, and WebRTC signals travel inside the encrypted link.
+//
+// Peers are identified by their endpoint keys. A *neighbour* is a peer to which we hold a direct
+// link.
 
 import {
   type CircuitFrame,
@@ -18,15 +21,15 @@ import {
   type CircuitRoute,
   RELAY_TICK_MS,
   RelayTable,
-  type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
-import { type CircuitEnd, getLinks, getLinkTuning, getRooms } from '../core/internals.ts'
+import { type CircuitEnd, getLinks } from '../core/internals.ts'
 import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
+import { describeRoomMembers } from './room-members.ts'
 import type { Traffic } from './traffic.ts'
 
 /** Maximum number of circuits that one neighbour can introduce to us at a time. */
@@ -34,7 +37,9 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {
   readonly kind: RequestKind
+  /** The relay peer, and the number of the request that opened the circuit. */
   readonly route: CircuitRoute
+  /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
 
@@ -97,7 +102,9 @@ export class Circuits {
     }
 
     const links = getLinks(this.#host)
-    const end = links.openCircuit(parseEndpointKey(peer), send, kind === 'roomRequest')
+    // Room members use a circuit only after all their other paths have failed.
+    const isCutOff = kind === 'roomRequest'
+    const end = links.openCircuit(parseEndpointKey(peer), send, isCutOff)
     const link = links.find(parseEndpointKey(peer))
     if (end === undefined || link === undefined) {
       return undefined
@@ -112,7 +119,8 @@ export class Circuits {
     return circuit
   }
 
-  #close(peer: string, isCutOff = false): void {
+  /** `isCutOff` means that the edge cannot reach the peer either. */
+  #close(peer: string, { isCutOff = false }: { isCutOff?: boolean | undefined } = {}): void {
     const circuit = this.#open.get(peer)
     this.#open.delete(peer)
     circuit?.end.close(isCutOff)
@@ -155,8 +163,12 @@ export class Circuits {
     }
   }
 
+  /** Handles a frame that a relay peer has forwarded to us from the other end of a circuit. */
   #receiveThrough(relay: string, frame: CircuitFrame): void {
     const { as, peer, bytes } = frame
+
+    // Records may follow a request at once. They wait until it is verified and has opened the
+    // circuit.
     const earlier = this.#verifying.get(relay + peer)
     if (earlier !== undefined) {
       void earlier.then(() => this.#receiveThrough(relay, frame))
@@ -169,6 +181,8 @@ export class Circuits {
     }
 
     const circuit = this.#open.get(peer)
+
+    // We have no circuit to the peer, or ours leads through another relay.
     if (circuit?.route.relay !== relay) {
       // An overlay does not probe its circuits, so the other end has to be told.
       if (as === 'record' && this.#isNeighbour(relay)) {
@@ -179,6 +193,7 @@ export class Circuits {
     } else if (as === 'record') {
       circuit.end.receive('relay', bytes)
     } else {
+      // The frame says that the circuit is closed.
       this.closeIntroduced(peer)
     }
   }
@@ -210,17 +225,20 @@ export class Circuits {
     return this.#isNeighbour(relay) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
   }
 
+  /** Checks a request's signature, and then accepts the circuit. */
   async #verify(kind: RequestKind, relay: string, peer: string, bytes: Uint8Array): Promise<void> {
     const number = await verifyRequest(this.#host, kind, peer, relay, bytes)
     if (number === undefined) {
       return this.#host.report.dropped('malformed')
     }
 
+    // Links and rooms may have changed during the verification.
     if (this.#host.signal.aborted || !this.#mayRequest(kind, relay, peer)) {
       return
     }
 
     if (kind === 'roomRequest') {
+      // The next tick opens the circuit.
       this.#table.requested(relay, peer, number)
     } else if (!this.#table.acceptIntroduction(peer, number)) {
       this.#host.report.dropped('replayed')
@@ -275,6 +293,7 @@ export class Circuits {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
 
+  /** Only a link with a direct path has `receivedAtMs`. */
   #isDirect(peer: string): boolean {
     return getLinks(this.#host).find(parseEndpointKey(peer))?.receivedAtMs !== undefined
   }
@@ -288,6 +307,7 @@ export class Circuits {
     })
   }
 
+  /** Starts the ticks once the application has turned on `roomRelays`. */
   async configured(): Promise<void> {
     if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) {
       return
@@ -298,30 +318,33 @@ export class Circuits {
     this.#table.region = REGIONS.find((region) => region === info?.region)
   }
 
+  /** Lets the relay table choose the circuits, and then closes and opens ours to match. */
   #tick(): void {
-    const members = this.#members()
+    const members = describeRoomMembers(this.#host, this.#settings)
     this.#table.tick(members, nowMs(), Math.random)
     this.#forwarder.offer(members.keys(), this.#table)
 
     // The table's choice also replaces an introducer, which could otherwise impose itself.
     for (const [peer, { kind, route }] of this.#open) {
       const chosen = this.#table.circuits.get(peer)
-      if (chosen !== route && (kind === 'roomRequest' || chosen !== undefined)) {
-        this.#close(peer, members.get(peer)?.isCutOff)
+      const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
+      if (isGovernedByTable && chosen !== route) {
+        this.#close(peer, { isCutOff: members.get(peer)?.isCutOff })
       }
     }
 
     for (const [peer, route] of this.#table.circuits) {
-      const known = this.#open.get(peer)
-      const circuit = known ?? this.#openEnd(peer, route, 'roomRequest')
+      const alreadyOpen = this.#open.get(peer)
+      const circuit = alreadyOpen ?? this.#openEnd(peer, route, 'roomRequest')
       if (circuit === undefined) {
         continue
       }
 
-      // The request is repeated until the peer answers.
+      // Of the two ends, the one with the lower key chooses the relay. It repeats its request for
+      // as long as a probe is unanswered.
       const isProbing = route.probedAtMs !== undefined
       const isChooser = toEndpointKey(this.#host.self) < peer
-      if (isChooser && (known === undefined || isProbing)) {
+      if (isChooser && (alreadyOpen === undefined || isProbing)) {
         this.#request(peer, circuit)
       }
 
@@ -345,36 +368,5 @@ export class Circuits {
         route.isStalled = true
       })
     }
-  }
-
-  #members(): Map<string, RoomMember> {
-    const rooms = getRooms(this.#host)
-    const links = getLinks(this.#host)
-    const tuning = getLinkTuning(this.#host)
-    const members = new Map<string, RoomMember>()
-
-    if (this.#settings.roomRelays === 'off') {
-      return members
-    }
-
-    for (const room of rooms.all) {
-      for (const member of room.members) {
-        const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.find(member) ?? {}
-        const isResponsive = nowMs() - receivedAtMs < this.#settings.suspectMs
-        const directMs = isResponsive ? roundTripMs : undefined
-
-        // A peer that is in several of our rooms is cut off only if none of them reaches it.
-        const { rooms: others = [], isCutOff = true } = members.get(toEndpointKey(member)) ?? {}
-
-        members.set(toEndpointKey(member), {
-          rooms: [...others, room.name],
-          isCutOff: isCutOff && room.isCutOff(member),
-          directMs,
-          ...tuning.qualityOf(member),
-        })
-      }
-    }
-
-    return members
   }
 }

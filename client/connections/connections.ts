@@ -1,5 +1,8 @@
 // Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes
 // incoming frames to them.
+//
+// The *pool* opens and closes direct links. A *circuit* is a link that a third peer relays. An
+// *overlay* is a mesh of links among the peers that joined the same name.
 
 import { createRepeater } from '../../protocol/connections/error-correction.ts'
 import {
@@ -11,66 +14,16 @@ import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type Contact, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
+import type { Contact, Endpoint, FeatureHost } from '../core/index.ts'
 import { extendCore, getLinks, getLinkTuning } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
+import { holdLink } from './held-link.ts'
 import { Pool } from './pool.ts'
 import { applySettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
-/**
- * Keeps one link open until the application releases it, and reconnects whenever the link fails.
- */
-function holdLink(
-  { id, connectionId }: Endpoint,
-  host: FeatureHost,
-  pool: Pool,
-  traffic: Traffic,
-): HeldLink {
-  const peer = { id, connectionId }
-  let state: HeldLink['state'] = 'connecting'
-  const release = () => {
-    state = 'released'
-    holder.close()
-  }
-  const holder = pool.holder({
-    changed: (_, next) => {
-      state = next === 'failed' ? 'connecting' : next
-
-      if (next !== 'failed') {
-        return
-      }
-
-      // The pool applies a backoff before the next attempt. If the client has forgotten the
-      // endpoint, we release the link instead of retrying.
-      if (getLinks(host).find(peer) === undefined) {
-        release()
-      } else {
-        // The retry is deferred, so that other events are handled first.
-        setAlarm(nowMs(), () => holder.hold(peer))
-      }
-    },
-    leastUseful: () => undefined,
-  })
-
-  holder.hold(peer)
-  return {
-    peer,
-    get state() {
-      return host.signal.aborted ? 'released' : state
-    },
-    get roundTripMs() {
-      return getLinks(host).find(peer)?.roundTripMs
-    },
-    get rateKbps() {
-      return traffic.measuredKbps(peer)
-    },
-    release,
-    [Symbol.dispose]: release,
-  }
-}
-
+/** What this file needs of an overlay, whose code (overlay.ts) is loaded separately. */
 export interface JoinedOverlay {
   readonly status: OverlayStatus
   receive(from: Endpoint, frame: OverlayFrame): void
@@ -130,6 +83,7 @@ export class Connections {
     }
   }
 
+  /** Passes the settings to the core's links. A slow upload turns off all duplicate sending. */
   #configureLinks(): void {
     const { uploadKbps, peerUploadKbps, redundancy, errorCorrection } = this.settings
     const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
@@ -143,6 +97,9 @@ export class Connections {
     })
   }
 
+  /**
+   * Implements `hold()`. A peer may have several connections, and an endpoint names one of them.
+   */
   hold(peer: Contact | string): HeldLink {
     this.host.signal.throwIfAborted()
 
@@ -160,6 +117,7 @@ export class Connections {
     return holdLink(link.endpoint, this.host, this.pool, this.traffic)
   }
 
+  /** Handles a frame from another peer's connections feature. */
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.host.signal.aborted) {
       return

@@ -1,5 +1,8 @@
 // The middle of a circuit. While this client is the relay peer of two others, it forwards their
 // requests and encrypted records, and shares its bandwidth equally among the senders.
+//
+// A circuit connects two peers that have no other path to each other. Peers are identified by their
+// endpoint keys, and a *neighbour* is a peer to which we hold a direct link.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
@@ -36,8 +39,10 @@ export class Forwarder {
   /** For each member of our rooms, the other members that we last offered to reach. */
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
   readonly #queue = new ForwardingQueue<WaitingFrame>()
+  /** For each pair that we have introduced, what remains of its `INTRODUCTION_BYTES`. */
   readonly #urgentBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
   #drainTimer: ReturnType<typeof setTimeout> | undefined
+  /** The bytes forwarded since the last offer, from which we compute our load. */
   #forwardedBytes = 0
 
   constructor(
@@ -59,7 +64,7 @@ export class Forwarder {
     this.#forwardedBytes = 0
     this.#offered.clear()
 
-    if (!this.#isWilling) {
+    if (!this.#isWillingToRelay) {
       return
     }
 
@@ -74,11 +79,14 @@ export class Forwarder {
   }
 
   /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
-  forward(from: string, { as, peer: to, bytes }: CircuitFrame): void {
+  forward(from: string, frame: CircuitFrame): void {
+    const { as, bytes } = frame
+    const to = frame.peer
     const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
     const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
 
-    if (!hasRoute || !this.#isWilling) {
+    if (!hasRoute || !this.#isWillingToRelay) {
+      // Tell the sender that its circuit leads nowhere, unless it is closing that circuit anyway.
       if (as !== 'closed' && this.#isNeighbour(from)) {
         const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
         void this.#traffic.sendNow(parseEndpointKey(from), refusal)
@@ -91,15 +99,18 @@ export class Forwarder {
       this.#host.report.dropped('over-window')
     }
 
+    // While a timer is pending, earlier records are still waiting, and this one takes its turn
+    // then.
     if (this.#drainTimer === undefined) {
       this.#drain()
     }
   }
 
-  get #isWilling(): boolean {
+  get #isWillingToRelay(): boolean {
     return this.#settings.relay === 'on' && isRelayPeer(this.#settings)
   }
 
+  /** Sends the records that the limits allow now, and tries again later if any remain. */
   #drain(): void {
     const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
     for (let next = shift(); next !== undefined; next = shift()) {
@@ -119,6 +130,7 @@ export class Forwarder {
     this.#queue.settled(waiting)
   }
 
+  /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
   #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
     const bytesLeft = as === 'overlayRequest' ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)

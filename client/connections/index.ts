@@ -168,6 +168,8 @@ class Loader {
       (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
     )
 
+    // This shaper stands in until the implementation installs its own. `turn` grants a stream some
+    // bytes, and `moved` counts its progress. If loading fails, streams are not limited.
     const streamShaper: StreamShaper = {
       turn: (to, share, bytes) => {
         if (!this.#isNeeded()) {
@@ -189,14 +191,18 @@ class Loader {
     extendCore(host, { streamShaper })
   }
 
+  /** Streams bypass the implementation until it has been requested, or live traffic begins. */
   #isNeeded(): boolean {
     return this.load.promise !== undefined || this.#isLive()
   }
 
+  /** Returns true during a call, a game or a chat, which bulk streams must not delay. */
   #isLive(): boolean {
     const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
     const isChatting = this.chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
-    return isChatting || isRealtime || nowMs() < datagramAtMs + LIVE_MS
+    const hasRecentDatagrams = nowMs() < datagramAtMs + LIVE_MS
+
+    return isChatting || isRealtime || hasRecentDatagrams
   }
 }
 

@@ -1,6 +1,10 @@
 // An overlay is a mesh among the peers that joined the same name. This file runs the topology
 // machine (protocol/connections/topology), and connects it to the client's rooms, connection pool
 // and bandwidth shaping.
+//
+// Our *neighbours* are the few peers of the overlay to which we are linked. Candidates come from
+// hidden rooms called groups (groups.ts). A peer asks to become a neighbour with `graft`, and
+// refuses or leaves with `prune`.
 
 import {
   type OverlayFrame,
@@ -8,7 +12,7 @@ import {
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
-import type { LinkState } from '../../protocol/connections/manager/machine.ts'
+import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
   Conduct,
@@ -42,6 +46,7 @@ interface Neighbour {
   readonly endpoint: Endpoint
   /** The token bucket that limits this neighbour's incoming messages. */
   paidUntilMs: number
+  /** True while the link is silent, but has not yet failed. */
   isSuspected?: boolean
 }
 
@@ -55,10 +60,12 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #listener: OverlayListener
   readonly #connections: Connections
   readonly #groups: Groups
+  /** Keeps the links to our neighbours open in the connection pool. */
   readonly #holder: Holder
   readonly #machine: Topology
   readonly #runner: MachineRunner<TopologyInput, TopologyEffect>
   readonly #neighbours = new Map<string, Neighbour>()
+  /** Aborted once we have left the overlay. */
   readonly #left = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
@@ -82,6 +89,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       this.#runner.dispatch(input)
     })
 
+    // Our location (`cell`) and network are placeholders until the roster reports them.
     this.#machine = new Topology({
       self: {
         peer: toEndpointKey(host.self),
@@ -104,9 +112,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       },
     })
 
+    // A hidden tab stops forwarding for others, which its group needs to know.
     const { signal } = this.#left
     host.signal.addEventListener('abort', () => this.leave(), { signal })
-    globalThis.document?.addEventListener('visibilitychange', () => this.#groups.describe(), {
+    globalThis.document?.addEventListener('visibilitychange', () => this.#groups.publishTraits(), {
       signal,
     })
 
@@ -114,6 +123,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       this.leave() // The client closed while this code was loading.
     }
   }
+
+  // ---- the public API ---------------------------------------------------------------------------
 
   setGroups(home: string, temporary?: string): void {
     if (!this.#left.signal.aborted) {
@@ -170,6 +181,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return Promise.resolve(false)
     }
 
+    // A message that is too large for a datagram is sent reliably.
     const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
     const frame = { kind: 'data', overlay: this.#number, bytes } as const
     return this.#connections.traffic.send(to, frame, { ...options, reliable })
@@ -197,8 +209,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#groups.leave()
   }
 
+  // ---- events from the connections feature ------------------------------------------------------
+
   configured(): void {
-    this.#groups.describe()
+    this.#groups.publishTraits()
   }
 
   receive(from: Endpoint, frame: OverlayFrame): void {
@@ -209,6 +223,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return host.report.dropped('rate-limited')
     }
 
+    // Topology messages may come from peers that are not neighbours yet. The machine needs the
+    // sender's roster entry, or the neighbour that introduced it.
     if (frame.kind === 'topology') {
       const sender = { member: this.#groups.member(peer), through: circuits.findIntroducer(from) }
       return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
@@ -218,7 +234,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return host.report.dropped('unknown-peer')
     }
 
-    this.#setSuspected(neighbour, false)
+    // A message proves that the neighbour is alive.
+    this.#setSuspected(neighbour, { isSuspected: false })
     this.#listener.message(neighbour.endpoint, frame.bytes)
   }
 
@@ -232,7 +249,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return taken.ok
   }
 
-  #setSuspected(neighbour: Neighbour, isSuspected: boolean): void {
+  #setSuspected(neighbour: Neighbour, { isSuspected }: { isSuspected: boolean }): void {
     if (isSuspected === (neighbour.isSuspected ?? false)) {
       return
     }
@@ -250,15 +267,16 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const peer = toEndpointKey(endpoint)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') {
-      this.#setSuspected(neighbour, state === 'suspected')
+      this.#setSuspected(neighbour, { isSuspected: state === 'suspected' })
     }
 
+    // Only the listener hears of a suspicion. The machine keeps the neighbour until its link fails.
     if (state === 'suspected') {
       return
     }
 
     // A connection attempt may have revealed our NAT type, which the group needs to know.
-    this.#groups.describe()
+    this.#groups.publishTraits()
     this.#runner.dispatch({
       kind: 'link',
       peer,
@@ -267,9 +285,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     })
   }
 
+  // ---- the machine's effects --------------------------------------------------------------------
+
   #perform(effect: TopologyEffect): void {
     if (effect.kind === 'temporaryJoin') {
-      return this.#groups.setTemporaryJoin(effect.isWanted)
+      return effect.isWanted ? this.#groups.joinTemporary() : this.#groups.leaveTemporary()
     }
 
     if (effect.kind === 'place') {
@@ -282,6 +302,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     switch (effect.kind) {
       case 'hold': {
+        // A peer that a neighbour has introduced is reached through that neighbour, and any other
+        // through the group that we share.
         const { through } = effect
         return this.#holder.hold(endpoint, () =>
           through === undefined

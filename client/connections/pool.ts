@@ -1,13 +1,16 @@
 // Runs the connection manager (protocol/connections/manager) on the links of a client.
+//
+// The manager decides which direct links are open. Each feature that needs links gets a *holder*,
+// and a link stays open while somebody holds it. Peers are identified by their endpoint keys.
 
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
-import {
-  ConnectionManager,
-  type LinkReport,
-  type ManagerEffect,
-  type ManagerInput,
-} from '../../protocol/connections/manager/machine.ts'
+import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
+import type {
+  LinkReport,
+  ManagerEffect,
+  ManagerInput,
+} from '../../protocol/connections/manager/types.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import {
   type Endpoint,
@@ -21,7 +24,7 @@ import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'
 
-interface Holding {
+interface HolderState {
   readonly listener: HolderListener
   /**
    * The peers whose links are held open, each with an optional function that starts the connection.
@@ -35,8 +38,8 @@ export class Pool {
   readonly #circuits: Circuits
   readonly #machine: ConnectionManager
   readonly #runner: MachineRunner<ManagerInput, ManagerEffect>
-  readonly #holdings = new Map<string, Holding>()
-  #lastHolder = 0
+  readonly #holders = new Map<string, HolderState>()
+  #lastHolderId = 0
 
   constructor(
     host: FeatureHost,
@@ -50,9 +53,9 @@ export class Pool {
     this.#machine = new ConnectionManager({
       settings,
       isServer: isServer(),
-      links: () => this.#reports(),
+      links: () => this.#reportLinks(),
       leastUseful: (holder, peers) => {
-        const endpoint = this.#holdings
+        const endpoint = this.#holders
           .get(holder)
           ?.listener.leastUseful(peers.map(parseEndpointKey))
         return endpoint && toEndpointKey(endpoint)
@@ -60,7 +63,7 @@ export class Pool {
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    getLinks(host).holdWhile((endpoint) => this.#machine.keeps(toEndpointKey(endpoint)))
+    getLinks(host).holdWhile((endpoint) => this.#machine.isRetained(toEndpointKey(endpoint)))
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
@@ -80,20 +83,22 @@ export class Pool {
     this.#runner.dispatch({ kind: 'wake' })
   }
 
+  /** Creates a holder. The machine knows it by an id, and its listener is told of each change. */
   holder(listener: HolderListener): Holder {
-    const holder = String(++this.#lastHolder)
-    const peers: Holding['peers'] = new Map()
+    const holder = String(++this.#lastHolderId)
+    const peers: HolderState['peers'] = new Map()
     const machine = this.#machine
     const release = (peer: string, avoid = false) => {
       peers.delete(peer)
       this.#runner.dispatch({ kind: 'release', holder, peer, avoid })
     }
-    this.#holdings.set(holder, { listener, peers })
+    this.#holders.set(holder, { listener, peers })
 
     return {
       hold: (endpoint, connect) => {
         const peer = toEndpointKey(endpoint)
-        if (peers.has(peer) || !this.#holdings.has(holder)) {
+        const isClosed = !this.#holders.has(holder)
+        if (peers.has(peer) || isClosed) {
           return
         }
 
@@ -106,7 +111,7 @@ export class Pool {
       },
       isBackingOff: (endpoint) => machine.isBackingOff(toEndpointKey(endpoint), nowMs()),
       close: () => {
-        this.#holdings.delete(holder)
+        this.#holders.delete(holder)
         for (const peer of [...peers.keys()]) {
           release(peer)
         }
@@ -118,6 +123,7 @@ export class Pool {
     return this.#machine.isHeld(peer)
   }
 
+  /** Records that the peer has started or stopped holding its end of the link. */
   heldByPeer(endpoint: Endpoint, isHeld: boolean): void {
     this.#runner.dispatch({ kind: 'heldByPeer', peer: toEndpointKey(endpoint), isHeld })
   }
@@ -126,7 +132,7 @@ export class Pool {
    * Reports the state of each link. A circuit is never pinged and always counts as alive, because
    * it is closed when the other end is lost.
    */
-  *#reports(): Iterable<LinkReport> {
+  *#reportLinks(): Iterable<LinkReport> {
     const links = getLinks(this.#host).all
     for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of links) {
       const peer = toEndpointKey(endpoint)
@@ -135,7 +141,8 @@ export class Pool {
         continue
       }
 
-      const isUp = receivedAtMs !== undefined || (isCircuit && isReachable)
+      const hasDirectPath = receivedAtMs !== undefined
+      const isUp = hasDirectPath || (isCircuit && isReachable)
       yield { peer, isUp, isUsed, receivedAtMs: receivedAtMs ?? nowMs() }
     }
   }
@@ -146,7 +153,8 @@ export class Pool {
 
     switch (effect.kind) {
       case 'connect':
-        for (const { peers } of this.#holdings.values()) {
+        // Some peers connect only on request, which the holder's function makes.
+        for (const { peers } of this.#holders.values()) {
           peers.get(peer)?.()
         }
         return getLinks(this.#host).connect(endpoint)
@@ -161,16 +169,18 @@ export class Pool {
         return
 
       case 'state': {
-        const holding = this.#holdings.get(effect.holder)
-        if (holding?.peers.has(peer) !== true) {
+        const holderState = this.#holders.get(effect.holder)
+
+        // The holder may have released the link since the machine produced this effect.
+        if (holderState?.peers.has(peer) !== true) {
           return
         }
 
         if (effect.state === 'failed') {
-          holding.peers.delete(peer)
+          holderState.peers.delete(peer)
         }
 
-        return holding.listener.changed(endpoint, effect.state)
+        return holderState.listener.changed(endpoint, effect.state)
       }
     }
   }

@@ -1,4 +1,6 @@
 // Measures edges from this device, and orders them by the relay score.
+//
+// The score (protocol/core/edge/relay-score.ts) combines latency, bandwidth, load and reliability.
 
 import { PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
@@ -33,7 +35,8 @@ export interface RankedEdge {
 async function timedFetch(edge: string, path: string) {
   const startMs = nowMs()
   const init = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) } as const
-  const response = await fetch(edge.replace(/\/?$/, path), init)
+  const url = edge.replace(/\/$/, '') + path
+  const response = await fetch(url, init)
 
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
   let text = ''
@@ -52,6 +55,7 @@ async function timedFetch(edge: string, path: string) {
   return { text: text.slice(0, READ_BYTES_MAX), ms: nowMs() - startMs }
 }
 
+/** Measures one edge. Failed requests lower its score instead of throwing. */
 async function measure(url: string, network: string) {
   const requests = Array.from({ length: SAMPLES }, async () => {
     const { text, ms } = await timedFetch(url, `/v1/bootstrap?network=${network}`)
@@ -71,12 +75,15 @@ async function measure(url: string, network: string) {
 
   // The OpenAPI document is the largest response that an edge gives to anyone. It may be
   // compressed, so this is a rough estimate.
-  const large =
+  const largeResponse =
     answers.length > 0 ? await timedFetch(url, '/openapi.json').catch(recordError) : undefined
-  const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
+  const bandwidthMbps = largeResponse
+    ? (8 * largeResponse.text.length) / Math.max(1, largeResponse.ms) / 1_000
+    : 0
 
   // An edge publishes no load, but it demands more proof of work as it gets busier.
-  const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
+  const difficulty = Math.max(0, answers[0]?.difficulty ?? 0)
+  const load = Math.min(1, difficulty / PROOF_OF_WORK_BITS_MAX)
   const measurements = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
   const score = answers.length === 0 ? 0 : relayScore(measurements, undefined)
 

@@ -78,7 +78,8 @@ function checkNumber(name: string, value: unknown): void {
     throw new TypeError(`configure: ${name} must be a number`)
   }
 
-  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) {
+  const mayBeZero = name === 'superLinks' || name === 'hubLinks'
+  if (value === 0 && mayBeZero) {
     return
   }
 
@@ -86,6 +87,7 @@ function checkNumber(name: string, value: unknown): void {
     throw new RangeError(`configure: ${name} must be positive, not ${value}`)
   }
 
+  // Only a rate may be `Infinity`, which means unlimited.
   if (name in NUMBERS && !Number.isFinite(value)) {
     throw new RangeError(`configure: ${name} must be finite`)
   }

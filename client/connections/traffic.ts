@@ -1,13 +1,17 @@
 // Runs the bandwidth machine (protocol/connections/bandwidth). Messages and stream data wait here
 // until the machine allows them to be sent.
+//
+// Each request to send gets a *ticket*, which the machine answers with a *grant* of bytes. A
+// *share* is a kind of traffic, such as `live` or `bulk`. A *lane* is one of the ordered queues of
+// a link.
 
-import {
-  Bandwidth,
-  type BandwidthEffect,
-  type BandwidthInput,
-  type Limit,
-  type SendPolicy,
-} from '../../protocol/connections/bandwidth/machine.ts'
+import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
+import type {
+  BandwidthEffect,
+  BandwidthInput,
+  Limit,
+  SendPolicy,
+} from '../../protocol/connections/bandwidth/types.ts'
 import {
   encodeFrame,
   type Frame,
@@ -49,6 +53,7 @@ export class Traffic implements StreamShaper {
    */
   readonly #credits = new WeakMap<Endpoint, Record<string, LaneCredit>>()
   #lastTicket = 0
+  /** When a stream with the share `live` last asked to send. */
   #liveStreamAtMs = 0
 
   constructor(host: FeatureHost, settings: ConnectionSettings, isLive: () => boolean) {
@@ -74,9 +79,12 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** True during a call, a game or a live stream. Bulk streams then yield. */
   get isLive(): boolean {
     return this.#isLive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
   }
+
+  // ---- this feature's own frames ----------------------------------------------------------------
 
   /**
    * Sends a frame as soon as the bandwidth limits allow it. Resolves to false if the frame is
@@ -93,9 +101,11 @@ export class Traffic implements StreamShaper {
     return new Promise((resolve) => {
       // Messages that are granted bandwidth at the same time are sent in the same task, so the link
       // can pack them into one record.
-      const ticket = this.#newTicket((granted) =>
-        resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
-      )
+      const ticket = this.#newTicket((grantedBytes) => {
+        const isRefused = grantedBytes === 0
+        resolve(isRefused ? false : this.#transmit(to, bytes, { priority, reliable }))
+      })
+
       this.#runner.dispatch({
         kind: 'message',
         ticket,
@@ -127,7 +137,12 @@ export class Traffic implements StreamShaper {
     return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
   }
 
-  /** See `MessageShaper`. */
+  // ---- the core's messages and streams ----------------------------------------------------------
+
+  /**
+   * Returns a gate for one reliable message, or undefined if no limit applies to it. The link calls
+   * the gate before each fragment, and sends the fragment only if the result is true.
+   */
   gateOf(
     link: Endpoint & { wake(): void },
     lane: string,
@@ -135,8 +150,10 @@ export class Traffic implements StreamShaper {
   ) {
     const isChannelLane = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isChannelLane ? 'live' : 'exempt' } = options
+
+    // A channel message counts towards `sendsPerSecond` once, with its first request.
     let isCounted = lane === 'control'
-    if (share === 'exempt' || !this.#machine.limitsMessage(toEndpointKey(link), isCounted)) {
+    if (share === 'exempt' || !this.#machine.limitsMessage(toEndpointKey(link), { isCounted })) {
       return undefined
     }
 
@@ -147,6 +164,8 @@ export class Traffic implements StreamShaper {
 
     const credit = credits[lane]
     return (bytes: number) => {
+      // The lane lacks credit for this fragment. It asks for more, and the grant wakes the link,
+      // which then calls the gate again.
       if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
         credit.isRequested = true
         const ticket = this.#newTicket((granted) => {
@@ -170,8 +189,9 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** Resolves when a frame may be sent to the edge. Returns undefined if no limit applies. */
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
-    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, false)) {
+    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, { isCounted: false })) {
       return undefined
     }
 
@@ -190,6 +210,9 @@ export class Traffic implements StreamShaper {
     )
   }
 
+  /**
+   * Resolves to the number of bytes that a stream may send. Returns undefined if no limit applies.
+   */
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') {
       this.#liveStreamAtMs = nowMs()
@@ -212,16 +235,19 @@ export class Traffic implements StreamShaper {
     })
   }
 
+  /** Counts stream data that the peer has acknowledged (`isOurs`) or sent to us. */
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
     this.#runner.dispatch({ kind: 'moved', peer: toEndpointKey(endpoint), isOurs, bytes })
   }
 
-  /** See `MessageShaper`. */
+  /** Counts a message from the peer towards our download limit. */
   received(from: Endpoint, bytes: number): void {
     if (this.#machine.limitsDownload) {
       this.#runner.dispatch({ kind: 'received', peer: toEndpointKey(from), bytes })
     }
   }
+
+  // ---- limits and measurements per peer ---------------------------------------------------------
 
   /** Tells a peer our download limit, unless that would take a handshake. */
   announceLimit(to: Endpoint): void {
@@ -230,6 +256,7 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** Records the limit that a peer has asked us to observe. */
   limited(by: Endpoint, { isLive, kbps }: Limit): void {
     this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(by), isLive, kbps })
   }
@@ -242,12 +269,15 @@ export class Traffic implements StreamShaper {
     return this.#machine.measuredKbps(toEndpointKey(endpoint))
   }
 
+  // ---- running the machine ----------------------------------------------------------------------
+
   #newTicket(granted: (bytes: number) => void): number {
     this.#lastTicket++
     this.#waiting.set(this.#lastTicket, granted)
     return this.#lastTicket
   }
 
+  /** Hands a frame to the link, as `exempt` so that it is not shaped a second time. */
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
     return this.#host.peers.send(to, bytes, { ...options, share: 'exempt' }).then(
       () => true,
@@ -277,6 +307,7 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** Stops the machine, and answers each waiting request with a grant of no bytes. */
   #close(): void {
     this.#runner.stop()
 

@@ -1,6 +1,6 @@
 // The public types of `waypost/experimental/network`.
 
-import type { LinkState } from '../../protocol/connections/manager/machine.ts'
+import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -21,7 +21,10 @@ export interface HeldLink extends Disposable {
   release(): void
 }
 
-/** @hidden */
+/**
+ * Receives the events of the links that one feature holds in the connection pool.
+ * @hidden
+ */
 export interface HolderListener {
   /**
    * Called when a link changes state. Once a link has failed, the pool no longer holds it for this
@@ -80,6 +83,7 @@ export interface OverlaySendOptions {
    * exceeds the forwarding limits.
    */
   readonly forOthers?: boolean
+  /** Default: true. A message that does not fit into a datagram is always sent reliably. */
   readonly reliable?: boolean
 }
 
@@ -118,6 +122,7 @@ export interface Overlay {
   leave(): void
 }
 
+/** The state of one overlay, for status reports. */
 export interface OverlayStatus {
   readonly name: string
   readonly shape: Shape
@@ -131,6 +136,7 @@ export interface OverlayStatus {
   readonly cluster: Readonly<{ members: string[]; hubs: string[]; loadPercent: number }> | undefined
 }
 
+/** What this feature adds to the client's status. */
 export interface ConnectionsStatus {
   /** The number of links held by features or by `hold()`. */
   readonly held: number

@@ -1,6 +1,10 @@
 // Turns the application's values into signed messages, and verifies the messages of other
 // publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
 // if the topic has a password.
+//
+// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
+// *session* is that key's id. A *closed* edge requires tokens, and *endorses* the key of each user
+// who may publish by signing it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -36,6 +40,7 @@ const RENEWAL_MS = 60_000
 /** What a message decodes to if it has no value, and only names its predecessor. */
 export const NO_VALUE = Symbol('no value')
 
+/** The outcome of a check. A valid message also has its decoded `value`. */
 export interface CheckResult {
   readonly verdict: Verdict
   readonly value?: unknown
@@ -51,8 +56,10 @@ export class TopicCodec {
    * peer may publish.
    */
   #edgeKey: Uint8Array = NO_BYTES
+  /** The user that the edge has named in each endorsed key. */
   readonly #endorsedUsers = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
-  #key: SigningSession | undefined
+  #signingSession: SigningSession | undefined
+  /** The timestamp of our last message. It is part of the id, so it must increase with each one. */
   #lastTimeMs = 0
 
   constructor(
@@ -70,7 +77,7 @@ export class TopicCodec {
 
   /** The session id that our own messages carry. */
   get session(): string | undefined {
-    return this.#key?.publisherKey.session
+    return this.#signingSession?.publisherKey.session
   }
 
   /** Replaces the key that must endorse publishers. The old one may have been stolen. */
@@ -82,12 +89,15 @@ export class TopicCodec {
     this.#edgeKey = edgeKey
 
     // Our own publisher key needs a new endorsement too.
-    this.#key = undefined
+    this.#signingSession = undefined
   }
 
   /**
    * Compresses, encrypts and signs a message. Calls must not overlap. `nowMs` is on the edge's
    * clock. Rejects with `too-large` if the body does not fit.
+   *
+   * `previousId` names our last reliable message. `originalId` is the id that this message had
+   * before, if it is being sent again with a new timestamp.
    */
   async sign(
     plain: Uint8Array,
@@ -124,7 +134,8 @@ export class TopicCodec {
     }
 
     const edgeKey = this.#edgeKey
-    if (edgeKey.length === 0) {
+    const isOpenEdge = edgeKey.length === 0
+    if (isOpenEdge) {
       return { verdict: 'valid' }
     }
 
@@ -138,6 +149,7 @@ export class TopicCodec {
     return { verdict: 'valid' }
   }
 
+  /** Verifies, decrypts and decodes a message, and validates its value against the schema. */
   async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<CheckResult> {
     if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
       return { verdict: 'forged' }
@@ -160,8 +172,11 @@ export class TopicCodec {
     }
 
     const [value] = values
-    const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
-    const checked = result as { readonly value?: unknown; readonly issues?: unknown }
+    const validated = await this.#schema?.['~standard'].validate(value)
+    const checked = (validated ?? { value }) as {
+      readonly value?: unknown
+      readonly issues?: unknown
+    }
 
     return checked.issues === undefined
       ? { verdict: 'valid', value: checked.value }
@@ -172,25 +187,26 @@ export class TopicCodec {
     return { ...this.#endorsedUsers.get(publisherKey), id: publisherKey.peer }
   }
 
+  /** Resolves to our publisher key, after replacing it if it is missing or about to expire. */
   async #currentKey(nowMs: number): Promise<SigningSession> {
     // If our clock was ahead and the relay has corrected it, we need a new key, because the
     // timestamps of messages signed with one key must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
-    const key = this.#key
+    const key = this.#signingSession
     const isFresh = key !== undefined && nowMs < key.publisherKey.expiresAtMs - RENEWAL_MS
     if (isFresh && !wasAhead) {
       return key
     }
 
     const { self, suite } = this.#host
-    this.#key = await this.#signatures.makePublisherKey(
+    this.#signingSession = await this.#signatures.makePublisherKey(
       self,
       suite.random(NONCE_BYTES),
       nowMs + PUBLISHER_KEY_LIFETIME_MS,
     )
 
     this.#lastTimeMs = 0
-    return this.#key
+    return this.#signingSession
   }
 }
 

@@ -51,11 +51,9 @@ export class Inbox {
       listeners.emit('message', next.message, next.info)
     }
 
-    if (!this.#hasMissed || signal.aborted || !listeners.has('missed')) {
-      return
+    if (this.#hasMissed && listeners.has('missed') && !signal.aborted) {
+      this.#hasMissed = false
+      listeners.emit('missed')
     }
-
-    this.#hasMissed = false
-    listeners.emit('missed')
   }
 }

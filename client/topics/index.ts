@@ -47,6 +47,8 @@ export async function openTopic<Message = unknown>(
       ? Promise.resolve(PUBLIC)
       : topicCipher(subtleFor('topic passwords'), suite, { network, name, password })
 
+  // Calls with the same key share one subscription, and must agree on its settings. The tag is
+  // derived from the password.
   return openHandle<TopicEvents<unknown>, Subscription, Omit<Topic, keyof Handle>>(host, {
     title: `the topic '${name}'`,
     key: cipher.then(({ tag }) => `${tag}/${name}`),

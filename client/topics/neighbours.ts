@@ -5,6 +5,9 @@
 // Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a
 // closed edge, the name therefore includes the key from the relay's welcome, which only admitted
 // subscribers receive.
+//
+// An *overlay* is the mesh of direct links among the subscribers, a *group* is a hidden room in
+// which some of them meet, and a *closed* edge is one that requires tokens.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -30,6 +33,7 @@ const COMPRESS_FROM_BYTES = 512
 
 export class Neighbours {
   readonly #ports: NeighbourPorts
+  /** The neighbours that are responding, by connection id. */
   readonly #endpoints = new Map<string, Endpoint>()
   #overlay: Overlay | undefined
   /**
@@ -37,12 +41,16 @@ export class Neighbours {
    * rotated, this key changes and we join a new overlay.
    */
   #edgeKey = ''
+  /** The edge key under which we joined the current overlay. */
   #joinedKey = ''
   #isJoining = false
   #size = 0
+  /** Our assigned groups, and how many groups the topic had at that time. */
   #groups: (Groups & { readonly count: number }) | undefined
+  /** True until the first assignment arrives, and again after we have asked for a new one. */
   #wantsGroups = true
   #regroupTimer: ReturnType<typeof setTimeout> | undefined
+  /** Whether we last told the gossip machine that this device forwards messages for others. */
   #isRelayPeer = true
 
   constructor(ports: NeighbourPorts) {
@@ -106,6 +114,8 @@ export class Neighbours {
       return
     }
 
+    // The first frame decides how the batch is sent. Control frames are reliable and of high
+    // priority.
     const message = 'message' in first ? first.message : undefined
     const priority: Priority = message?.priority ?? 'high'
     const forOthers = message !== undefined && message.session !== ownSession
@@ -128,6 +138,7 @@ export class Neighbours {
    * the relay reports a new size.
    */
   async #enterGroups({ haveChanged }: { readonly haveChanged: boolean }): Promise<void> {
+    // The edge's key has changed, and with it the overlay's name, so we leave the old overlay.
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
       this.#overlay = undefined
@@ -158,6 +169,7 @@ export class Neighbours {
         return this.#overlay?.leave()
       }
     } else if (!haveChanged) {
+      // We are already in the overlay, and in the right groups.
       return
     }
 
@@ -173,7 +185,8 @@ export class Neighbours {
     const { waypost, name, dispatch, dropped } = this.#ports
     this.#joinedKey = this.#edgeKey
 
-    const overlayName = this.#edgeKey === '' ? name : `${name}/${this.#edgeKey}`
+    const isOpenEdge = this.#edgeKey === ''
+    const overlayName = isOpenEdge ? name : `${name}/${this.#edgeKey}`
     return joinOverlay(waypost, overlayName, {
       neighbour: (endpoint, isNeighbour) =>
         isNeighbour ? this.#add(endpoint) : this.#remove(endpoint),
@@ -181,14 +194,14 @@ export class Neighbours {
       // both sides catch up.
       suspected: (endpoint) => this.#remove(endpoint),
       recovered: (endpoint) => this.#add(endpoint),
-      message: ({ connectionId: from }, bytes) => {
+      message: (sender, bytes) => {
         const frames = decodeFrames(bytes)
         if (frames === undefined) {
           return dropped('malformed')
         }
 
         this.#updateForwarding()
-        dispatch({ kind: 'frames', from, frames })
+        dispatch({ kind: 'frames', from: sender.connectionId, frames })
       },
     })
   }
@@ -205,6 +218,10 @@ export class Neighbours {
     this.#ports.dispatch({ kind: 'unlinked', neighbour: endpoint.connectionId })
   }
 
+  /**
+   * Tells the gossip machine if this device has started or stopped forwarding, as a hidden tab
+   * does.
+   */
   #updateForwarding(): void {
     if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isRelayPeer) {
       return
@@ -214,6 +231,7 @@ export class Neighbours {
     this.#ports.dispatch({ kind: 'relayPeer', isRelayPeer: this.#isRelayPeer })
   }
 
+  /** Asks for new groups after a random delay, so that the subscribers do not all move at once. */
   #regroupLater(): void {
     if (this.#ports.closed.aborted) {
       return

@@ -1,5 +1,9 @@
 // Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the
 // relay to confirm each one.
+//
+// A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
+// then waits for that many neighbours to say that they have it. Each reliable message names the one
+// before it, so that subscribers can detect gaps.
 
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -32,6 +36,7 @@ export interface PublisherPorts {
 const ANNOUNCE_RETRY_MS = 1_000
 
 interface OutgoingMessage extends PromiseWithResolvers<void> {
+  /** The encoded value, before compression and encryption. */
   readonly plain: Uint8Array
   readonly flags: Omit<MessageFlags, 'isCompressed'>
   /** Aborted when the caller stops waiting. */
@@ -40,24 +45,27 @@ interface OutgoingMessage extends PromiseWithResolvers<void> {
   sent?: Promise<void>
   /** Undefined until the message has been signed. */
   id?: string
-  /** The id that the message had first, if it has been dated again. */
+  /** The id that the message had first, if it has been signed again with a new timestamp. */
   originalId?: string
   /** The number of peers that must confirm the message. */
-  readonly needed: number
+  readonly confirmationsNeeded: number
   /** The number of peers that have confirmed it. Undefined until the relay has accepted it. */
-  count?: number
+  confirmations?: number
 }
 
 export class Publisher {
   readonly #ports: PublisherPorts
+  /** The signed messages whose `send` has not settled, by id. */
   readonly #awaitingAnswer = new Map<string, OutgoingMessage>()
+  /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #pending = new Set<Promise<void>>()
   /**
    * The id of our last confirmed reliable message, followed by the ids of later reliable messages
    * that are still pending. The next message names the last id in this list as its predecessor.
    */
-  #chain: string[] = []
+  #predecessors: string[] = []
   readonly #signing = new SerialQueue()
+  /** The token bucket of our own publishing rate. */
   #paidUntilMs = FULL
   #isAnnouncing = false
 
@@ -69,12 +77,12 @@ export class Publisher {
     checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
     checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
 
-    const { confirmations: needed = 0 } = options
-    if (!Number.isInteger(needed) || needed < 0 || needed > DEGREE_MAX) {
+    const { confirmations = 0 } = options
+    if (!Number.isInteger(confirmations) || confirmations < 0 || confirmations > DEGREE_MAX) {
       throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
     }
 
-    if (needed > 0 && options.reliable === false) {
+    if (confirmations > 0 && options.reliable === false) {
       throw new TypeError('send: an unreliable message cannot have confirmations')
     }
 
@@ -93,7 +101,7 @@ export class Publisher {
    * as its predecessor, so the subscribers here notice if they lack what we sent at the other edge.
    */
   async announceLastMessage(): Promise<void> {
-    if (this.#chain.length === 0 || this.#isAnnouncing) {
+    if (this.#predecessors.length === 0 || this.#isAnnouncing) {
       return
     }
 
@@ -121,6 +129,7 @@ export class Publisher {
     this.#isAnnouncing = false
   }
 
+  /** Queues a message for signing, and resolves once it is accepted and has its confirmations. */
   async #publish(plain: Uint8Array, options: TopicSendOptions): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
     const { closed, dispatch } = this.#ports
@@ -128,7 +137,7 @@ export class Publisher {
       ...Promise.withResolvers<void>(),
       plain,
       flags: { priority, isReliable: reliable },
-      needed: options.confirmations ?? 0,
+      confirmationsNeeded: options.confirmations ?? 0,
     }
 
     const late = () => timeoutError(timeoutMs, outgoing)
@@ -150,8 +159,9 @@ export class Publisher {
         return
       }
 
-      if (outgoing.count === undefined) {
-        this.#removeFromChain(id)
+      const isAcceptedByRelay = outgoing.confirmations !== undefined
+      if (!isAcceptedByRelay) {
+        this.#removePredecessor(id)
       }
 
       dispatch({ kind: 'cancel', id })
@@ -162,12 +172,13 @@ export class Publisher {
     this.#signing.run(() => this.#signAndDispatch(outgoing)).catch(outgoing.reject)
   }
 
+  /** Signs a message and hands it to the gossip machine, unless the caller has stopped waiting. */
   async #signAndDispatch(outgoing: OutgoingMessage): Promise<void> {
     const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
     const { plain, flags, originalId } = outgoing
 
     const timeMs = await edgeTime()
-    const previousId = this.#chain.at(-1)
+    const previousId = this.#predecessors.at(-1)
     const signed = await codec.sign(
       plain,
       flags,
@@ -182,12 +193,12 @@ export class Publisher {
     }
 
     const { id } = signed.message
-    this.#charge(signed.message)
+    this.#chargeRateLimit(signed.message)
     outgoing.id = id
     this.#awaitingAnswer.set(id, outgoing)
 
     if (flags.isReliable) {
-      this.#chain.push(id)
+      this.#predecessors.push(id)
     }
 
     if (outgoing.sent !== undefined) {
@@ -197,11 +208,11 @@ export class Publisher {
     dispatch({ kind: 'publish', ...signed })
   }
 
-  /** Sends a message again whose date the relay does not accept, as happens after a sleep. */
+  /** Signs a message again whose timestamp the relay has refused, as happens after a sleep. */
   dateAgain(id: string): void {
     const outgoing = this.#awaitingAnswer.get(id)
     this.#awaitingAnswer.delete(id)
-    this.#removeFromChain(id)
+    this.#removePredecessor(id)
 
     if (outgoing !== undefined) {
       outgoing.originalId ??= id
@@ -209,32 +220,34 @@ export class Publisher {
     }
   }
 
+  /** Handles the relay's acceptance (`sent`) or refusal, or a neighbour's confirmation. */
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
     const { id } = effect
     const outgoing = this.#awaitingAnswer.get(id)
 
     if (effect.kind === 'refused') {
       this.#awaitingAnswer.delete(id)
-      this.#removeFromChain(id)
+      this.#removePredecessor(id)
       return outgoing?.reject(refusalError(effect, this.#ports.name))
     }
 
     if (effect.kind === 'sent') {
       // Messages before this one can no longer become the predecessor of the next.
-      this.#chain.splice(0, Math.max(0, this.#chain.indexOf(id)))
+      this.#predecessors.splice(0, Math.max(0, this.#predecessors.indexOf(id)))
     }
 
     if (outgoing === undefined) {
       return
     }
 
-    outgoing.count = effect.kind === 'sent' ? 0 : effect.count
+    outgoing.confirmations = effect.kind === 'sent' ? 0 : effect.count
 
-    if (outgoing.count === outgoing.needed) {
+    if (outgoing.confirmations === outgoing.confirmationsNeeded) {
       this.#awaitingAnswer.delete(id)
       outgoing.resolve()
     } else if (effect.kind === 'sent') {
-      this.#ports.dispatch({ kind: 'collect', id, needed: outgoing.needed })
+      // The relay has the message, so the machine can start to ask our neighbours.
+      this.#ports.dispatch({ kind: 'collect', id, needed: outgoing.confirmationsNeeded })
     }
   }
 
@@ -247,11 +260,11 @@ export class Publisher {
    * Stops naming a failed message as the predecessor of the next one, because subscribers would
    * otherwise wait for it.
    */
-  #removeFromChain(id: string): void {
-    this.#chain = this.#chain.filter((other) => other !== id)
+  #removePredecessor(id: string): void {
+    this.#predecessors = this.#predecessors.filter((other) => other !== id)
   }
 
-  #charge(message: TopicMessage): void {
+  #chargeRateLimit(message: TopicMessage): void {
     const paid = take(this.#paidUntilMs, rateFor(PUBLISH_RATE, message), costOf(message), nowMs())
     if (!paid.ok) {
       throw new WaypostError(
@@ -280,11 +293,14 @@ function refusalError(
   })
 }
 
-function timeoutError(timeoutMs: number, { needed, count }: OutgoingMessage): WaypostError {
-  if (count !== undefined) {
+function timeoutError(timeoutMs: number, outgoing: OutgoingMessage): WaypostError {
+  const { confirmations, confirmationsNeeded } = outgoing
+
+  const isAcceptedByRelay = confirmations !== undefined
+  if (isAcceptedByRelay) {
     return new WaypostError(
       'timeout',
-      `send: the relay accepted the message, but only ${count} of ${needed} peers confirmed it within ${timeoutMs} ms`,
+      `send: the relay accepted the message, but only ${confirmations} of ${confirmationsNeeded} peers confirmed it within ${timeoutMs} ms`,
       {
         hint: 'Do not send it again. Only subscribers with a direct link to this client can confirm.',
       },

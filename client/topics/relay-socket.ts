@@ -1,5 +1,8 @@
 // The socket to a topic's relay. It encodes and decodes frames, and reconnects after the device has
 // slept.
+//
+// The relay is the Durable Object that distributes a topic's messages. Its first frame on each
+// socket is a *welcome*, which carries the edge's time.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
@@ -35,6 +38,7 @@ export class RelaySocket {
   constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
     this.#listener = listener
 
+    // Only a topic with a password has a tag.
     const query = tag === '' ? '' : `?tag=${tag}`
     this.socket = host.edge.createSocket({
       ...listener,
@@ -58,7 +62,8 @@ export class RelaySocket {
    */
   async checkTime(): Promise<void> {
     const skewMs = wallClockMs() - nowMs()
-    if (Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS) {
+    const hasSlept = Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS
+    if (hasSlept) {
       this.#skewMs = skewMs
       this.reconnectForTime()
     }
@@ -68,6 +73,7 @@ export class RelaySocket {
     }
   }
 
+  /** Reconnects, and makes `checkTime` wait for the next welcome. */
   reconnectForTime(): void {
     this.#timeWait ??= Promise.withResolvers<void>()
     this.socket.reconnect()

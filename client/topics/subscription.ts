@@ -1,5 +1,9 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the
 // application.
+//
+// The *relay* is the Durable Object that distributes the topic's messages. *Neighbours* are the
+// subscribers to which we have direct links. The machine (protocol/topics/gossip) decides what to
+// deliver, forward and request.
 
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
@@ -55,7 +59,7 @@ export class Subscription {
   /** Signature checks run sequentially, so that messages stay in order. */
   readonly #checks = new SerialQueue()
   /** True from a switch to another edge until its relay has welcomed us. */
-  #hasMoved = false
+  #hasSwitchedEdge = false
 
   constructor(
     host: FeatureHost,
@@ -114,10 +118,11 @@ export class Subscription {
     })
 
     const stopWatching = getEdges(host).on('moved', () => {
-      this.#hasMoved = true
+      this.#hasSwitchedEdge = true
       this.#runner.dispatch({ kind: 'moved' })
     })
 
+    // After a normal close, pending messages get a moment to be accepted before the socket closes.
     resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
     resource.onEnd = async (error) => {
       if (error === undefined) {
@@ -133,6 +138,7 @@ export class Subscription {
     this.#relay.socket.start()
   }
 
+  /** Returns the members of a `Topic` that are not common to all handles. */
   createApi(handle: OpenHandle<Events>): Omit<Topic, keyof Handle> {
     const subscription = this
     const api = {
@@ -153,9 +159,11 @@ export class Subscription {
     }
   }
 
+  // ---- the relay --------------------------------------------------------------------------------
+
   /**
-   * Returns a sweep request if it is our turn. A lone subscriber sends none, because there is
-   * nobody to remove.
+   * Returns a frame that makes the relay remove silent subscribers, if it is our turn to send one
+   * with a ping. A lone subscriber sends none, because there is nobody to remove.
    */
   #sweepRequest(): Uint8Array | undefined {
     const isOurTurn = this.#size > 1 && Math.random() * this.#size < TOPIC_SWEEPERS
@@ -191,11 +199,13 @@ export class Subscription {
   #onWelcome(edgeKey: Uint8Array): void {
     this.#codec.trust(edgeKey)
 
-    if (this.#hasMoved) {
-      this.#hasMoved = false
+    if (this.#hasSwitchedEdge) {
+      this.#hasSwitchedEdge = false
       void this.#publisher.announceLastMessage()
     }
   }
+
+  // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: GossipEffect): void {
     switch (effect.kind) {
@@ -234,6 +244,7 @@ export class Subscription {
     }
   }
 
+  /** Passes a verified message to every handle, unless it is empty, blocked or from an impostor. */
   #deliver(effect: Extract<GossipEffect, { kind: 'deliver' }>): void {
     const { value, publisherKey, message } = effect
     if (value === NO_VALUE || this.#host.peers.isBlocked(publisherKey.peer)) {
@@ -253,6 +264,10 @@ export class Subscription {
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
   }
 
+  /**
+   * Verifies a publisher key or a message for the machine. A copy of a message that we have already
+   * seen is not verified, because the machine discards it anyway.
+   */
   async #check(check: Check): Promise<void> {
     const { publisherKey, message } = check
     let checked: CheckResult = { verdict: 'valid' }

@@ -8,6 +8,10 @@ interface Neighbours {
   readonly endpoints: readonly Endpoint[]
 }
 
+/**
+ * Returns the neighbours of each open topic. The first call adds their links to the client's
+ * reports.
+ */
 const getOpenTopics = oncePer((host: FeatureHost) => {
   const topics = new Set<Neighbours>()
 
@@ -24,6 +28,7 @@ const getOpenTopics = oncePer((host: FeatureHost) => {
   return topics
 })
 
+/** Includes a topic's links in the client's reports until the topic closes. */
 export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: AbortSignal): void {
   const topics = getOpenTopics(host)
   topics.add(neighbours)

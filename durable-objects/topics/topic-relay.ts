@@ -1,6 +1,11 @@
 // The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
 // (protocol/topics/relay/machine.ts), and provides that machine with sockets, calls to other relay
 // objects, and signature verification.
+//
+// A large topic has several such objects, which call each other to forward messages. A *lease* is a
+// subscriber's time-limited access on an edge that requires tokens. Such an edge also *endorses*
+// the key of each publisher by signing it. A *sweep* removes the subscribers that have stopped
+// pinging.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -94,6 +99,7 @@ export class TopicRelay extends SocketObject<Settings> {
       locationHint && { locationHint },
     ) as unknown as RelayStub
   })
+  /** Our calls to other relay objects that have not finished. */
   readonly #pendingCalls = new Set<Promise<unknown>>()
   readonly #loadKeys = lazy(async () => {
     const secret = secretBytes('PASS_SECRET', await passSecret(this.env))
@@ -131,6 +137,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 
+  // ---- events -----------------------------------------------------------------------------------
+
   /** Answers GET /health. */
   probe(): number {
     return this.#machine.subscribers.size
@@ -146,6 +154,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const nowMs = Date.now()
     this.#sweep()
 
+    // A redirect takes precedence over a refusal, because another object may have room.
     const isAdmitted = this.sockets.admits(caller)
     const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
@@ -168,6 +177,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const { node } = this.#machine.tree
     this.sockets.add(upgrade, subscriber, { leaseId: `${node}:${connectionId}` })
 
+    // An open edge endorses nobody, which it signals with an empty key.
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
     this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
@@ -229,6 +239,9 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#dispatch({ kind: 'wake' })
   }
 
+  // ---- verifying frames -------------------------------------------------------------------------
+
+  /** Dispatches the frames in turn. It stops if one of them gets the subscriber removed. */
   async #handleFrames(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
     for (const frame of frames) {
       if (!this.#machine.subscribers.has(socket)) {
@@ -244,6 +257,7 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
+  /** Verifies a publisher key or a message for the machine. A forgery closes the socket. */
   async #verify(
     { socket, publisherKey, message }: VerifyEffect,
     lease: Lease | undefined,
@@ -257,11 +271,11 @@ export class TopicRelay extends SocketObject<Settings> {
     }
 
     const needsEndorsement = message === undefined && lease !== undefined
-    const allowed = needsEndorsement
+    const acceptedKey = needsEndorsement
       ? await this.#endorse(socket, publisherKey, lease)
       : publisherKey
-    if (allowed !== undefined) {
-      this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
+    if (acceptedKey !== undefined) {
+      this.#dispatch({ kind: 'verified', socket, publisherKey: acceptedKey, message })
     }
   }
 
@@ -299,6 +313,8 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
+  // ---- running the machine ----------------------------------------------------------------------
+
   /**
    * Runs the machine and performs its effects, except for a `verify` effect, which is returned to
    * the caller.
@@ -316,7 +332,8 @@ export class TopicRelay extends SocketObject<Settings> {
     }
 
     const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
-    if (input.kind !== 'frame' || !isSweep(input.frame)) {
+    const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
+    if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)
     }
 
@@ -329,6 +346,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return verify
   }
 
+  /** Keeps one timer set for the machine's `wakeAtMs`. */
   #setTimer(nowMs: number): void {
     const atMs = this.#machine.wakeAtMs
     if (atMs === this.#timer?.atMs) {

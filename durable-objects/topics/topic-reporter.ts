@@ -17,7 +17,7 @@ const WINDOW_MIN_MS = 10_000
 export class TopicReporter {
   readonly #reporter: MetricsReporter
   readonly #topic: TopicAddress
-  #last: TopicSummary | undefined
+  #lastSummary: TopicSummary | undefined
   /** The start of the current measurement window. */
   #window = { atMs: Date.now(), messages: 0 }
 
@@ -30,10 +30,10 @@ export class TopicReporter {
     } as const
 
     this.#reporter = new MetricsReporter(env, source, () => {
-      const size = this.#last?.size
+      const size = this.#lastSummary?.size
       return {
         gauges: size ? { size } : undefined,
-        detail: this.#last,
+        detail: this.#lastSummary,
         lifetimeMs: TOPIC_LISTED_MS,
       }
     })
@@ -48,12 +48,14 @@ export class TopicReporter {
     const { size, objects, regions } = tree
     const { everyMs } = this.#reporter
 
-    const last = this.#last
+    const last = this.#lastSummary
     const isUnchanged = last?.objects === objects && !hasDrifted(size, last.size)
     if (isUnchanged && nowMs - last.reportedAtMs < everyMs) {
       return
     }
 
+    // A window that is too short would exaggerate the rate, so it counts as the minimum length, and
+    // continues until the next report.
     const passedMs = nowMs - this.#window.atMs
     const windowMinMs = Math.min(WINDOW_MIN_MS, everyMs)
     const newMessages = messages - this.#window.messages
@@ -64,7 +66,7 @@ export class TopicReporter {
     }
 
     const { name, tag } = this.#topic
-    this.#last = {
+    this.#lastSummary = {
       name,
       hasPassword: tag !== '',
       size,

@@ -13,7 +13,11 @@ export const AVOID_MS = 10 * MINUTE_MS
 
 interface PeerBackoff {
   readonly untilMs: number
+  /** The number of consecutive failures, which sets the length of the next delay. */
   readonly failures: number
+  /**
+   * True if the peer misbehaved, rather than merely failed. Its own requests are then refused too.
+   */
   readonly isAvoided: boolean
 }
 
@@ -37,6 +41,7 @@ export class Backoff {
     this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided: false })
   }
 
+  /** Excludes a peer for a fixed time, which further failures neither shorten nor extend. */
   avoid(peer: string, nowMs: number, forMs = AVOID_MS): void {
     this.#entries.set(peer, { untilMs: nowMs + forMs, failures: 0, isAvoided: true })
   }

@@ -51,6 +51,7 @@ function findClosestPair<Item>(clusters: readonly Cluster<Item>[]) {
 
   for (const first of clusters) {
     for (const second of clusters) {
+      // Visit each pair once.
       if (first.index >= second.index) {
         continue
       }

@@ -41,6 +41,10 @@ const AGE_MAX_MS = 500
  */
 const WINDOW = 256
 
+/**
+ * Creates the error correction of one link. A `report` datagram says how many copies the peer
+ * wants.
+ */
 export function createRepeater(): Repeater {
   const sender = new DatagramSender()
   const receiver = new DatagramReceiver()
@@ -60,8 +64,10 @@ export function createRepeater(): Repeater {
 
 /** A datagram that was sent recently, and may still be repeated. */
 interface RecentDatagram {
+  /** The datagram, already encoded as a copy. */
   readonly copy: Uint8Array
   readonly untilMs: number
+  /** When the original or its latest copy was sent. */
   sentAtMs: number
   copiesLeft: number
 }
@@ -83,7 +89,8 @@ class DatagramSender {
     let freeBytes = PACKET_BYTES - data.length
     for (const recent of this.#recent.toReversed()) {
       const neededBytes = recent.copy.length + HEADER_BYTES
-      if (nowMs < recent.sentAtMs + SPACING_MS || neededBytes > freeBytes) {
+      const isTooSoon = nowMs < recent.sentAtMs + SPACING_MS
+      if (isTooSoon || neededBytes > freeBytes) {
         continue
       }
 
@@ -105,18 +112,22 @@ class DatagramSender {
 class DatagramReceiver {
   /** The highest number received so far, for each remainder modulo `WINDOW`. */
   readonly #seen = new Uint32Array(WINDOW)
+  /** The current measurement, which covers the datagrams with numbers above `after`. */
   #sample: { readonly after: number; received: number } | undefined
   /** Earlier datagrams may have been delivered before error correction was turned on. */
   #firstNumber = Number.POSITIVE_INFINITY
+  /** The estimated fraction of datagrams that are lost. */
   #loss = 0
-  #reported: number | undefined
+  #reportedCopies: number | undefined
 
   receive({ kind, number, data }: Exclude<Datagram, { kind: 'report' }>): Unpacked {
     if (kind === 'original') {
       this.#firstNumber = Math.min(this.#firstNumber, number)
     }
 
-    const isNew = number >= this.#firstNumber && number > (this.#seen[number % WINDOW] as number)
+    const mayBeDelivered = number < this.#firstNumber
+    const isDuplicate = number <= (this.#seen[number % WINDOW] as number)
+    const isNew = !mayBeDelivered && !isDuplicate
     if (isNew) {
       this.#seen[number % WINDOW] = number
     }
@@ -145,13 +156,14 @@ class DatagramReceiver {
     this.#sample = { after: number, received: 0 }
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
 
+    // A datagram is lost only if the original and all of its copies are.
     const isEnough = (copies: number) => this.#loss ** (copies + 1) <= RESIDUAL_LOSS
     const copies = ([0, 1, 2] as const).find(isEnough) ?? 3
-    if (copies === 0 && this.#reported === 0) {
+    if (copies === 0 && this.#reportedCopies === 0) {
       return undefined
     }
 
-    this.#reported = copies
+    this.#reportedCopies = copies
     return t.encode(DATAGRAM, { kind: 'report', copies })
   }
 }

@@ -1,5 +1,8 @@
 // Defines the frames that the connections feature exchanges with other peers. README.md describes
 // their layout.
+//
+// A *circuit* connects two peers through a third one, the relay peer. An *overlay* is a mesh in
+// which each peer is linked to a few neighbours.
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
@@ -65,6 +68,7 @@ const axis = t.mapped(
   (raw) => raw - COORDINATE_MS_MAX,
   (ms) => Math.round(ms) + COORDINATE_MS_MAX,
 )
+/** A position from which round trips are estimated (topology/coordinates.ts). */
 const coordinate = t.record({ x: axis, y: axis, z: axis, height: t.checked(axis, (ms) => ms >= 0) })
 /**
  * What a peer publishes in its group's roster while latency clusters are enabled
@@ -76,12 +80,14 @@ export const placementCodec = t.record({
   loadPercent: t.atMost(t.u8, 100),
 })
 
+/** The messages with which the peers of an overlay choose their neighbours. */
 const message = t.union({
   /**
    * Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours
    * than its minimum.
    */
   graft: { slot: t.oneOf('near', 'random', 'super'), isUnderconnected: t.flag },
+  /** Grants a graft, which makes the two peers neighbours. */
   accept: {},
   /** Refuses a graft, or drops an existing neighbour. */
   prune: {},
@@ -90,6 +96,7 @@ const message = t.union({
    * is unreachable.
    */
   requestPeers: {},
+  /** The sender's neighbours, to which it can relay a circuit. */
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
   /**
    * The sender's current network coordinate. Neighbours in other groups cannot read it from a
@@ -108,19 +115,29 @@ const thousandths = t.mapped(
   (raw) => raw / 1_000,
   (value) => Math.round(value * 1_000),
 )
+/**
+ * The members that a relay can reach, each with the round trip and the rate from the relay to it.
+ */
 const routes = t.sized(
   t.list(t.record({ peer, directMs: thousandths, kbps }), { max: RELAY_ROUTES_MAX }),
 )
 
 const frame = t.union({
+  /**
+   * Has no content. Its acknowledgement measures the round trip, or proves that a circuit works.
+   */
   probe: {},
+  /** Asks the receiver to keep to a rate. With `isLive`, its bulk streams should also yield. */
   limit: { isLive: t.flag, kbps },
+  /** Says whether the sender needs this link to stay open. */
   held: { isHeld: t.flag },
   /** Sent to the relay peer. `peer` is the final receiver. */
   forward: circuit,
   /** Sent by the relay peer. `peer` is the original sender. */
   forwarded: circuit,
+  /** Builds the mesh of the overlay with this number. */
   topology: { overlay: t.u32, message },
+  /** A message to a neighbour in the overlay with this number. */
   data: { overlay: t.u32, bytes: t.rest },
   /**
    * What a room member says about itself as a relay. `load` is the fraction of its forwarding limit

@@ -79,20 +79,23 @@ export interface CircuitRoute {
 export class RelayTable {
   /** The circuits that should be open, keyed by the peer at the other end. */
   readonly circuits = new Map<string, CircuitRoute>()
+  /** Our own region, which the relay score takes into account. */
   region: Region | undefined
   readonly #self: string
   readonly #settings: ConnectionSettings
+  /** The latest offer of each relay. */
   readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
   /** Keyed by peer id, so that a relay cannot clear its record by reloading. */
-  readonly #records = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
+  readonly #relayRecords = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
   /** For each peer, the recent failures of relays to reach it, oldest first. */
   readonly #failures = new BoundedMap<string, { id: string; atMs: number }[]>(PEERS_MAX)
   /** For each peer, the lowest request number that we still accept. */
   readonly #numbersMin = new BoundedMap<string, number>(PEERS_MAX)
   /** The same for introduced peers. It is separate, so that strangers cannot displace members. */
   readonly #introducedNumbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  /** The token buckets behind `chargeRequest`. */
   readonly #requestsPaidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
-  #choices = 0
+  #lastRequestNumber = 0
   #members: ReadonlyMap<string, RoomMember> = new Map()
 
   constructor(self: string, settings: ConnectionSettings) {
@@ -103,11 +106,13 @@ export class RelayTable {
   /** Returns the relay's reputation. A relay that we have not used yet starts in the middle. */
   getRelayRecord(relay: string) {
     const { id } = parseEndpointKey(relay)
-    const record = this.#records.get(id) ?? { reputation: 0.5 }
-    this.#records.set(id, record)
+    const record = this.#relayRecords.get(id) ?? { reputation: 0.5 }
+    this.#relayRecords.set(id, record)
 
     return record
   }
+
+  // ---- offers -----------------------------------------------------------------------------------
 
   /** Returns the members to which we can forward this neighbour's records. */
   routesFor(neighbour: string): RelayOffer['routes'] {
@@ -132,15 +137,19 @@ export class RelayTable {
     return routes.slice(0, RELAY_ROUTES_MAX)
   }
 
+  /** Records a relay's offer. Only a member with a direct link to us can be our relay. */
   offered(relay: string, offer: RelayOffer, nowMs: number): void {
     if (this.#isDirect(relay)) {
       this.#offers.set(relay, { ...offer, atMs: nowMs })
     }
   }
 
+  // ---- requests for circuits --------------------------------------------------------------------
+
   /** Returns true if the peer may request a circuit through this relay. */
   mayRequest(relay: string, peer: string): boolean {
-    return peer < this.#self && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
+    const isChooser = peer < this.#self
+    return isChooser && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
   }
 
   /**
@@ -148,12 +157,18 @@ export class RelayTable {
    * be repeating it.
    */
   requested(relay: string, peer: string, number: number): void {
-    if (!this.mayRequest(relay, peer) || number < (this.#numbersMin.get(peer) ?? 0)) {
+    if (!this.mayRequest(relay, peer)) {
+      return
+    }
+
+    const isOutdated = number < (this.#numbersMin.get(peer) ?? 0)
+    if (isOutdated) {
       return
     }
 
     this.#numbersMin.set(peer, number)
 
+    // A repeated request leaves the circuit as it is, so that its probe keeps running.
     if (this.circuits.get(peer)?.number !== number) {
       this.circuits.set(peer, { relay, number })
     }
@@ -185,8 +200,10 @@ export class RelayTable {
 
   /** Numbers a circuit that we are about to request. */
   newRoute(relay: string): CircuitRoute {
-    return { relay, number: ++this.#choices }
+    return { relay, number: ++this.#lastRequestNumber }
   }
+
+  // ---- choosing and monitoring circuits ---------------------------------------------------------
 
   /** Called when the peer has acknowledged the circuit's probe. */
   answered(circuit: CircuitRoute): void {
@@ -195,6 +212,9 @@ export class RelayTable {
     circuit.probedAtMs = undefined
   }
 
+  /**
+   * Expires offers, removes the circuits that have failed or are not needed, and chooses new ones.
+   */
   tick(members: ReadonlyMap<string, RoomMember>, nowMs: number, random: () => number): void {
     const previousMembers = this.#members
     this.#members = members
@@ -237,6 +257,8 @@ export class RelayTable {
 
     const failure = { id: parseEndpointKey(relay).id, atMs: nowMs }
     this.#failures.set(peer, [...this.#recentFailures(peer, nowMs), failure])
+
+    // A replay of the request must not reopen the failed circuit (invariant 4).
     this.#numbersMin.set(peer, number + 1)
   }
 
@@ -244,7 +266,10 @@ export class RelayTable {
     return this.#failures.get(peer)?.filter(({ atMs }) => nowMs - atMs < AVOID_MS) ?? []
   }
 
-  /** If all relays have failed recently, the one that failed first gets another chance. */
+  /**
+   * Chooses a relay to the peer. If all relays have failed recently, the one that failed first gets
+   * another chance.
+   */
   #choose(peer: string, nowMs: number, random: () => number): void {
     if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) {
       return
@@ -270,8 +295,10 @@ export class RelayTable {
       const reliability = this.getRelayRecord(relay).reputation
       const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
 
-      // This is -1, and so sorts first, for a relay that has not failed.
+      // Relays are tried in the order of their last failure. One without any gets -1, and is first.
       const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(relay).id)
+
+      // The strategy picks one of these values. A higher one is better, and the score breaks ties.
       const diverse = regionsInUse.includes(region) ? 0 : 1
       const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
 
@@ -287,5 +314,6 @@ export class RelayTable {
   }
 }
 
+/** Returns true if neither the edge nor a direct link reaches the member. */
 const needsRelay = (member?: RoomMember) =>
   member?.isCutOff === true && member.directMs === undefined

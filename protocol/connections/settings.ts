@@ -1,4 +1,8 @@
 // The settings that an application can change with `configure()`, and their defaults.
+//
+// An *overlay* is a mesh in which each peer is linked to a few neighbours. Large overlays give
+// long-lived, reachable peers a role: a *supernode* serves the whole overlay, and a *hub* the peers
+// near it.
 
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
 import { PATH_PING_MS } from '../core/link/path-health.ts'

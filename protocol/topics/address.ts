@@ -18,6 +18,7 @@ export interface TopicAddress {
 
 export const ROOT = ''
 export const TAG_PATTERN = '^[A-Za-z0-9_-]{22}$'
+/** An optional region, followed by the number of a child for each level of the tree. */
 const NODE = new RegExp(`^(${REGIONS.join('|')})?(\\.[1-6]){0,8}$`)
 
 /** Headers between the Worker and a relay object. */

@@ -24,6 +24,7 @@ const ACTIVE_MS = 10_000
 const QUIET_BURST = 10
 
 interface Sender {
+  /** The sender's own token bucket, which only decides whether it counts as quiet. */
   readonly paidUntilMs: number
   readonly activeAtMs: number
 }
@@ -32,6 +33,7 @@ export class FairRate {
   readonly #rate: Rate
   /** Ordered from least to most recently active. */
   readonly #senders = new Map<string, Sender>()
+  /** The token bucket that all senders share. */
   #paidUntilMs = FULL
 
   constructor(rate: Rate) {
@@ -44,7 +46,7 @@ export class FairRate {
    */
   take(sender: string, message: Reliability, cost: number, nowMs: number): number {
     const { perSecond, burst } = rateFor(this.#rate, message)
-    const isQuiet = message.isReliable && this.#isQuiet(sender, cost, nowMs)
+    const isQuiet = message.isReliable && this.#chargeQuietShare(sender, cost, nowMs)
     const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
 
     const taken = take(this.#paidUntilMs, rate, cost, nowMs)
@@ -69,7 +71,7 @@ export class FairRate {
   }
 
   /** Charges the sender's own bucket, and returns true if it is within half of its fair share. */
-  #isQuiet(name: string, cost: number, nowMs: number): boolean {
+  #chargeQuietShare(name: string, cost: number, nowMs: number): boolean {
     const senders = this.#senders
     const before = senders.get(name)?.paidUntilMs ?? FULL
     senders.delete(name)

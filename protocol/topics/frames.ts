@@ -1,6 +1,10 @@
 // The frames of a topic, used both between a subscriber and its relay and between neighbours. Each
 // frame has a type (1 byte), a length (2 bytes) and a payload. One message on a socket or link may
 // hold several frames.
+//
+// The *relay* is the Durable Object that distributes the messages, and *neighbours* are subscribers
+// with a direct link. A *publisher key* is the short-lived record with which a peer's messages are
+// verified, and its *session* is that key's id.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -48,15 +52,21 @@ const FRAME = t.union(
      * forward it.
      */
     unrelayed: { message: MESSAGE },
+    /** A publisher key, sent before its first message or in response to `wantPublisherKey`. */
     publisherKey: { publisherKey: parsedFromCopy(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
+    /**
+     * Announces messages to a neighbour. From the relay, it acknowledges a message that we resent.
+     */
     have: { ids },
+    /** Requests messages that a neighbour has announced. */
     want: { ids },
     /**
      * Tells a neighbour whether we want full messages or only ids, and whether we forward messages.
      * The neighbour responds with `bodies`.
      */
     hello: mode,
+    /** Answers `hello`, and is sent again whenever the mode changes. */
     bodies: mode,
     /**
      * `edgeKey` is the public key with which a closed edge endorses publishers, and `pass` is a
@@ -68,10 +78,12 @@ const FRAME = t.union(
       edgeKey: t.sized(t.rest, t.u8),
       pass: t.text,
     },
+    /** The number of subscribers. */
     size: { size: t.u32 },
     /** The rooms in which the subscriber finds its neighbours. */
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
     wantGroups: {},
+    /** The relay did not accept a message. */
     refused: { id: t.hex(ID_BYTES), reason, retryAfterMs: t.u32 },
     /** Asks the relay to replay the messages that it has received since this time. */
     resume: { sinceMs: t.u64 },
@@ -107,17 +119,17 @@ export function decodeFrames(
   return t.unlessMalformed(() => {
     const reader = new Reader(bytes)
     const frames: TopicFrame[] = []
-    let lists = 0
+    let idLists = 0
 
     while (reader.remaining > 0) {
       const frame = FRAME.read(reader)
       frames.push(frame)
 
       if ('ids' in frame) {
-        lists++
+        idLists++
       }
 
-      const exceedsLimits = frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists
+      const exceedsLimits = frames.length > PEER_BATCH_MAX.frames || idLists > PEER_BATCH_MAX.lists
       if (from === 'peer' && exceedsLimits) {
         t.badValue()
       }

@@ -5,6 +5,9 @@
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, compact signature 64
 //            a message that was dated again has its original id (12) before the body
 //
+// A closed edge is one that requires tokens. A message is *dated again* (redated) if the relay has
+// refused its timestamp, and its publisher signs it once more with the current time.
+//
 // A publisher key needs no signature of its own. The preimage shows which Ed25519 key belongs to
 // the peer, and the signature of each message covers the publisher key.
 //
@@ -33,8 +36,10 @@ const TRACE_ID_BYTES = 16
 const ENDORSEMENT_BYTES_MAX = 1_024
 const PREVIOUS_AT = ID_BYTES + 1
 const HEADER_BYTES = PREVIOUS_AT + ID_BYTES
+/** The bits of the flags byte. The lowest two hold the index of the priority. */
 const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
 
+/** The first fields of a publisher key, which are only a claim until it has been verified. */
 const CLAIM = t.record({
   session: t.hex(SESSION_ID_BYTES),
   peer: peerIdCodec,

@@ -2,12 +2,9 @@
 // streams that yield to live traffic.
 
 import { describe, expect, it } from 'vitest'
-import {
-  Bandwidth,
-  type BandwidthInput,
-  WAITING_MESSAGES_MAX,
-} from '../../protocol/connections/bandwidth/machine.ts'
+import { Bandwidth, WAITING_MESSAGES_MAX } from '../../protocol/connections/bandwidth/machine.ts'
 import type { SendRequest } from '../../protocol/connections/bandwidth/shares.ts'
+import type { BandwidthInput } from '../../protocol/connections/bandwidth/types.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'

@@ -1,7 +1,8 @@
 // Simulates bulk streams and one bandwidth machine behind a bottleneck link with an unlimited
 // buffer.
 
-import { Bandwidth, type BandwidthInput } from '../../protocol/connections/bandwidth/machine.ts'
+import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
+import type { BandwidthInput } from '../../protocol/connections/bandwidth/types.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Random } from '../sim/random.ts'
 import { START_TIME_MS, World } from '../sim/simulator.ts'

@@ -1,11 +1,8 @@
 // The pool of links: holds, retries, fault detection, idle links and eviction.
 
 import { describe, expect, it } from 'vitest'
-import {
-  ConnectionManager,
-  type LinkReport,
-  type ManagerInput,
-} from '../../protocol/connections/manager/machine.ts'
+import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
+import type { LinkReport, ManagerInput } from '../../protocol/connections/manager/types.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 
 /**

@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
-import { ShapeChoice } from '../../protocol/connections/topology/machine.ts'
 import { computeScore } from '../../protocol/connections/topology/neighbour.ts'
+import { ShapeChoice } from '../../protocol/connections/topology/shape-choice.ts'
 import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
 import { CELLS, OverlayWorld } from './overlay-world.ts'
 

@@ -1,5 +1,8 @@
 // The routes of topics. The Worker admits a subscriber just as it admits a room member, and then
 // finds a relay object with spare capacity.
+//
+// Relay objects are the Durable Objects that distribute a topic's messages. They form a tree, in
+// which each has a name called its *node*. A full object redirects a new subscriber to a child.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -53,13 +56,9 @@ const topicListRoute: Route = {
   },
   async handler(c) {
     const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
-    const { details: topics, total } = await service.largest(
-      'topic',
-      c.get('network'),
-      TOPICS_LISTED_MAX,
-    )
+    const { details, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
 
-    return c.json({ atMs: Date.now(), total, topics })
+    return c.json({ atMs: Date.now(), total, topics: details })
   },
 }
 
@@ -100,6 +99,7 @@ export const topics: EdgeFeature = {
       errors: { 400: ['bad-name'] },
       handler: subscribe,
       objectOf: (c) => {
+        // A lease is renewed at the object that holds the socket, whose node begins the lease's id.
         const [node = ''] = (c.req.query('lease') ?? '').split(':')
         return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
       },
@@ -169,8 +169,9 @@ async function joinTree(
     const relay = getRelay(c, topic, node)
     const response = await relay.fetch(await socketRequest(c, headers))
 
-    const next = response.headers.get(RELAY_HEADER.redirect)
-    if (next === null) {
+    const redirectJson = response.headers.get(RELAY_HEADER.redirect)
+    if (redirectJson === null) {
+      // Only a redirect renews the cache, so that an entry expires even while it is being used.
       if (redirect !== undefined) {
         lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
       }
@@ -178,7 +179,7 @@ async function joinTree(
       return response
     }
 
-    redirect = JSON.parse(next) as Redirect
+    redirect = JSON.parse(redirectJson) as Redirect
     node = redirect.node
   }
 }

@@ -5,6 +5,9 @@
 // at a limited rate. Bans above that rate are enforced from memory, and end when the object
 // hibernates. A timer therefore keeps the object awake for one minute, which is the length of a
 // first ban.
+//
+// A *listing* is one ban with its details. Besides the offenders, we store the finished list that
+// other objects fetch, so that answering them takes one row.
 
 import { eq } from 'drizzle-orm'
 import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
@@ -26,20 +29,20 @@ import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
 
-const NEVER_USED: ListedPeers = { version: '', peers: [] }
+const EMPTY_LIST: ListedPeers = { version: '', peers: [] }
 const BUCKET_KEY = 'bansPaidUntilMs'
 
 export class Blacklist implements BlacklistService {
   readonly #tables: Tables
   readonly #kv: SyncKvStorage
   readonly #rate: Rate
+  /** The peers whose bans exist only in memory. */
+  readonly #unstoredBans = new Set<string>()
   /**
-   * The peers whose bans exist only in memory. While this set is not empty, `#list` holds the
-   * stored bans together with these.
+   * All current bans. It is set only while some are unstored, and then overrides the stored list.
    */
-  readonly #unstored = new Set<string>()
-  #list: ListedPeers | undefined
-  #loaded: BlacklistMachine | undefined
+  #listWithUnstoredBans: ListedPeers | undefined
+  #loadedMachine: BlacklistMachine | undefined
 
   constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
     const scale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
@@ -49,13 +52,13 @@ export class Blacklist implements BlacklistService {
   }
 
   offended({ peer, counts }: OffenceReport, version?: string): ListedPeers | undefined {
-    this.#receive({ kind: 'offended', id: peerIdText(peer), counts })
+    this.#dispatch({ kind: 'offended', id: peerIdText(peer), counts })
     return this.listedSince(version)
   }
 
+  /** Returns the list of bans, or undefined if the caller already has this version. */
   listedSince(version: string | undefined): ListedPeers | undefined {
-    const list =
-      this.#list ?? this.#tables.read()?.select().from(published).get()?.list ?? NEVER_USED
+    const list = this.#listWithUnstoredBans ?? this.#readStoredList()
     return list.version === version ? undefined : list
   }
 
@@ -67,55 +70,68 @@ export class Blacklist implements BlacklistService {
     return this.#machine.listings(Date.now())
   }
 
-  list(peer: Uint8Array, terms: AdminTerms): Listing | undefined {
-    const effects = this.#receive({ kind: 'list', id: peerIdText(peer), terms })
+  ban(peer: Uint8Array, terms: AdminTerms): Listing | undefined {
+    const effects = this.#dispatch({ kind: 'list', id: peerIdText(peer), terms })
     return effects.find((effect) => effect.kind === 'listed')?.listing
   }
 
-  unlist(peer: Uint8Array): boolean {
-    const effects = this.#receive({ kind: 'unlist', id: peerIdText(peer) })
+  unban(peer: Uint8Array): boolean {
+    const effects = this.#dispatch({ kind: 'unlist', id: peerIdText(peer) })
     return effects.some(({ kind }) => kind === 'unlisted')
   }
 
-  get #machine(): BlacklistMachine {
-    if (this.#loaded === undefined) {
-      const rows = this.#tables.read()?.select().from(offenders).all() ?? []
-      this.#loaded = new BlacklistMachine(rows.map(({ offender }) => offender))
-    }
-
-    return this.#loaded
+  #readStoredList(): ListedPeers {
+    const row = this.#tables.read()?.select().from(published).get()
+    return row?.list ?? EMPTY_LIST
   }
 
-  #receive(input: BlacklistInput): readonly BlacklistEffect[] {
+  /** The machine is loaded on first use, because most calls only fetch the stored list. */
+  get #machine(): BlacklistMachine {
+    if (this.#loadedMachine === undefined) {
+      const rows = this.#tables.read()?.select().from(offenders).all() ?? []
+      this.#loadedMachine = new BlacklistMachine(rows.map(({ offender }) => offender))
+    }
+
+    return this.#loadedMachine
+  }
+
+  /** Runs the machine, and stores its changes as far as the rate limit allows. */
+  #dispatch(input: BlacklistInput): readonly BlacklistEffect[] {
     const effects = this.#machine.receive(input, Date.now())
-    if (!effects.some(({ kind }) => kind === 'store' || kind === 'forget')) {
+    const changesStorage = effects.some(({ kind }) => kind === 'store' || kind === 'forget')
+    if (!changesStorage) {
       return effects
     }
 
-    if (input.kind !== 'offended' || this.#mayStore()) {
-      if (effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted')) {
-        this.#unstored.delete(input.id)
+    // An administrator's change is always stored. An automatic ban is stored only within the limit.
+    const isAutomatic = input.kind === 'offended'
+    if (!isAutomatic || this.#takeWriteToken()) {
+      const replacesBan = effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted')
+      if (replacesBan) {
+        this.#unstoredBans.delete(input.id)
       }
 
       this.#store(effects)
     } else {
-      this.#unstored.add(input.id)
+      this.#unstoredBans.add(input.id)
 
       // The ban exists only in memory, so the object must not hibernate before it ends.
       setTimeout(() => {}, LISTING_TERMS_MS[0])
     }
 
+    // A peer that the machine has forgotten has no ban in memory either.
     for (const effect of effects) {
       if (effect.kind === 'forget') {
-        this.#unstored.delete(effect.id)
+        this.#unstoredBans.delete(effect.id)
       }
     }
 
-    this.#list = this.#unstored.size > 0 ? toListedPeers(this.listings()) : undefined
+    this.#listWithUnstoredBans =
+      this.#unstoredBans.size > 0 ? toListedPeers(this.listings()) : undefined
     return effects
   }
 
-  #mayStore(): boolean {
+  #takeWriteToken(): boolean {
     const token = take(this.#kv.get<number>(BUCKET_KEY) ?? FULL, this.#rate, 1, Date.now())
     if (token.ok) {
       this.#kv.put(BUCKET_KEY, token.paidUntilMs)
@@ -138,7 +154,8 @@ export class Blacklist implements BlacklistService {
       }
     }
 
-    const storedListings = this.listings().filter(({ id }) => !this.#unstored.has(id))
+    // The table `published` has a single row, whose key is always 1.
+    const storedListings = this.listings().filter(({ id }) => !this.#unstoredBans.has(id))
     const row = { one: 1, list: toListedPeers(storedListings) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
   }

@@ -38,7 +38,7 @@ class BlacklistAdmission implements PeerAdmission {
   /** The version of the list whose bans this object has applied to its sockets. */
   #enforcedVersion: string | undefined
   /** Number of messages since this object last fetched the list. */
-  #messages = 0
+  #messagesSinceFetch = 0
   /**
    * No fetch starts before this time. The pause is set while a fetch is in progress, and stays set
    * if the fetch fails.
@@ -50,12 +50,16 @@ class BlacklistAdmission implements PeerAdmission {
     this.#copy = copies.of(object.network)
   }
 
+  /**
+   * Returns a refusal if the peer is banned. The result is a promise only if we must wait for a new
+   * list.
+   */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
       // The peer may have been banned since the copy was made, so the object checks again as soon
       // as the copy is no longer fresh.
-      this.#messages = MESSAGES_PER_CHECK
+      this.#messagesSinceFetch = MESSAGES_PER_CHECK
       return refusal
     }
 
@@ -63,13 +67,18 @@ class BlacklistAdmission implements PeerAdmission {
 
     // A peer waits for the refresh only if it is banned in the cached list, because that ban may
     // have been lifted.
-    return refusal && refreshed.then(() => this.#findRefusal(peer))
+    if (refusal === undefined) {
+      return undefined
+    }
+
+    return refreshed.then(() => this.#findRefusal(peer))
   }
 
+  /** Called for each message. A busy object keeps its copy fresher than a quiet one. */
   peerActive(): void {
-    this.#messages++
+    this.#messagesSinceFetch++
 
-    const isBusy = this.#messages >= MESSAGES_PER_CHECK
+    const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
     if (this.#needsFetch(isBusy ? COPY_FRESH_MS : COPY_QUIET_MS)) {
       void this.refresh()
     } else if (this.#enforcedVersion !== this.#copy.version) {
@@ -79,6 +88,7 @@ class BlacklistAdmission implements PeerAdmission {
     }
   }
 
+  /** Counts a dropped frame against its sender, and reports the peer once its offences add up. */
   dropped(peer: Uint8Array, reason: string): void {
     const offence = toOffence(reason)
     const report = offence && this.#offences.count(peer, offence)
@@ -103,7 +113,7 @@ class BlacklistAdmission implements PeerAdmission {
       const list = await request
 
       copy.update(list, Date.now())
-      this.#messages = 0
+      this.#messagesSinceFetch = 0
       this.#pausedUntilMs = 0
     } catch (error) {
       // biome-ignore lint/suspicious/noConsole: nobody waits for this call, so only the platform's log can show the failure
@@ -117,6 +127,7 @@ class BlacklistAdmission implements PeerAdmission {
     return Date.now() >= this.#pausedUntilMs && this.#copy.needsFetch(ageMsMax, Date.now())
   }
 
+  /** Closes the sockets of all banned peers, once for each version of the list. */
   #enforce(): void {
     if (this.#enforcedVersion === this.#copy.version) {
       return

@@ -1,6 +1,9 @@
 // The service that lists all objects with stored data, because Cloudflare offers a Worker no way to
 // enumerate them. One catalog is enough for the whole deployment, because an object calls it only
 // on its first write and when it is deleted.
+//
+// This file has both sides: `CatalogEntry` runs in each object that stores data, and
+// `BackupCatalog` is the service.
 
 import { and, gte, lt, sql } from 'drizzle-orm'
 import {
@@ -18,6 +21,7 @@ import { migrations } from './migrations/index.ts'
 import { hasData, OWN_PREFIX } from './reader.ts'
 import { objects } from './schema.ts'
 
+/** Set in an object's own storage once the catalog knows of the object. */
 const LISTED_KEY = `${OWN_PREFIX}listed`
 
 /**
@@ -28,13 +32,14 @@ const LISTED_KEY = `${OWN_PREFIX}listed`
 export class CatalogEntry implements StorageListener {
   readonly #calls = new SerialQueue()
   readonly #ctx: DurableObjectState
-  readonly #note: (isDeleted: boolean) => Promise<void>
+  readonly #callCatalog: (isDeleted: boolean) => Promise<void>
   #state: 'unlisted' | 'registering' | 'listed'
+  /** How often the object's data was erased. It reveals a deletion during a registration. */
   #deletions = 0
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {
     this.#ctx = ctx
-    this.#note = (isDeleted) =>
+    this.#callCatalog = (isDeleted) =>
       retryOnce(() => serviceClient<CatalogService>(env, 'catalog').note(object, isDeleted))
 
     const { storage } = ctx
@@ -69,6 +74,7 @@ export class CatalogEntry implements StorageListener {
     return this.#calls.settled()
   }
 
+  /** Called when the object writes to its storage. */
   stored(): void {
     if (this.#state === 'unlisted') {
       this.#register()
@@ -93,6 +99,7 @@ export class CatalogEntry implements StorageListener {
     })
   }
 
+  /** Called when the object's data is erased. */
   deleted(): void {
     this.#deletions++
 
@@ -107,7 +114,7 @@ export class CatalogEntry implements StorageListener {
   #notify({ isDeleted }: { isDeleted: boolean }, done: (succeeded: boolean) => void): void {
     const call = this.#calls.run(async () => {
       try {
-        await this.#note(isDeleted)
+        await this.#callCatalog(isDeleted)
         done(true)
       } catch {
         done(false)
@@ -128,6 +135,7 @@ export class BackupCatalog implements CatalogService {
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
+  /** Records that an object has data, or that its data was deleted just now. */
   note(object: StoredObject, isDeleted: boolean): void {
     const set = { deletedAtMs: isDeleted ? Date.now() : null }
     const insert = this.#tables
@@ -137,6 +145,10 @@ export class BackupCatalog implements CatalogService {
     insert.onConflictDoUpdate({ target: [objects.name, objects.binding], set }).run()
   }
 
+  /**
+   * Returns the next page of objects, ordered by name and binding. An object's name begins with its
+   * network.
+   */
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[] {
     const db = this.#tables.read()
     if (db === undefined) {
@@ -150,14 +162,14 @@ export class BackupCatalog implements CatalogService {
     const end = network === undefined ? LAST_CHARACTER : `${network}0`
 
     // The first page of a listing also removes objects that can no longer be restored.
-    const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
-
     if (after === undefined) {
+      const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
       db.delete(objects)
         .where(and(gte(name, first), lt(name, end), isTooOld))
         .run()
     }
 
+    // The page starts after the given object, or at the beginning of the range.
     const isNext = sql`(${name}, ${binding}) > (${after?.name ?? first}, ${after?.binding ?? ''})`
     const next = db
       .select({ name, binding })

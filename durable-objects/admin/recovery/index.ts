@@ -1,5 +1,8 @@
 // The part of the backup feature that runs inside each object that stores data. After its storage
 // has been replaced, an object restarts to discard its stale memory.
+//
+// A backup is read and written in pages (protocol/admin/recovery/pages.ts). The *catalog* lists the
+// objects that have data. `RESTORE_KEY` holds the id of an object's last restore.
 
 import {
   BACKED_UP,
@@ -58,6 +61,10 @@ function findBinding(id: DurableObjectId, name: string, env: object): string | u
 class Recovery implements ObjectPart {
   readonly #ctx: DurableObjectState
   readonly #entry: CatalogEntry
+  /**
+   * Distinguishes this run of the object in page versions, because the count of writes restarts at
+   * zero.
+   */
   #instanceId: string | undefined
 
   constructor(ctx: DurableObjectState, entry: CatalogEntry) {
@@ -65,6 +72,10 @@ class Recovery implements ObjectPart {
     this.#entry = entry
   }
 
+  /**
+   * Handles a request from the Worker. `read` resolves to a page as JSON, `write` to its outcome,
+   * and `confirm` to the id of the last restore or 'empty'.
+   */
   async request(query: RecoveryRequest): Promise<string | undefined> {
     const { storage } = this.#ctx
     switch (query.kind) {
@@ -88,17 +99,32 @@ class Recovery implements ObjectPart {
         return this.#rewind(query.toMs)
 
       case 'erase':
+        // The catalog must hear of the deletion before the restart cuts off our calls to it.
         await this.#entry.settled
         return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
 
       case 'confirm':
-        if (!(await this.#entry.renew())) {
-          throw new Error('the catalog does not answer')
-        }
-        return storage.kv.get<string>(RESTORE_KEY) ?? (hasData(storage) ? undefined : 'empty')
+        return this.#confirm()
     }
   }
 
+  /** Tells the Worker what state a restart has left, after making sure that the catalog lists us. */
+  async #confirm(): Promise<string | undefined> {
+    const { storage } = this.#ctx
+    const isListed = await this.#entry.renew()
+    if (!isListed) {
+      throw new Error('the catalog does not answer')
+    }
+
+    const lastRestore = storage.kv.get<string>(RESTORE_KEY)
+    if (lastRestore !== undefined) {
+      return lastRestore
+    }
+
+    return hasData(storage) ? undefined : 'empty'
+  }
+
+  /** Returns a page's outcome. After the last page of a restore, the object restarts instead. */
   #write(write: PageWrite): string | Promise<undefined> {
     const { storage } = this.#ctx
 
@@ -118,10 +144,12 @@ class Recovery implements ObjectPart {
         alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
       )
     } catch (error) {
+      // The Worker reports a RangeError as a fault of the request.
       throw new RangeError((error as Error).message)
     }
   }
 
+  /** Restarts the object with the storage that it had at an earlier time. */
   async #rewind(toMs: number): Promise<undefined> {
     const { storage } = this.#ctx
     try {

@@ -7,8 +7,9 @@ import { fromJson, toJson } from './values.ts'
 /** The prefix of this feature's own keys and tables, which are excluded from backups. */
 export const OWN_PREFIX = '_recovery_'
 /** The pseudo table name that stands for key-value storage in a cursor. */
-const ENTRIES = ''
+const KEY_VALUE_TABLE = ''
 
+/** Selects the object's own tables, and then their indexes. The platform's tables are left out. */
 const SCHEMA = `SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL
   AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_cf_*' AND tbl_name NOT GLOB '__miniflare*' AND tbl_name NOT GLOB '${OWN_PREFIX}*'
   ORDER BY type != 'table', name`
@@ -41,26 +42,27 @@ export function readPage(
   const after = cursor === undefined ? undefined : (fromJson(JSON.parse(cursor)) as Cursor)
   const rows: string[] = []
   const entries: string[] = []
-  let next: string | null = null
+  let nextCursor: string | null = null
   let length = 0
 
   for (const { table, key, values } of itemsAfter(storage, after)) {
     const text = JSON.stringify(toJson(values))
-    const list = table === ENTRIES ? entries : rows
+    const list = table === KEY_VALUE_TABLE ? entries : rows
     list.push(text)
     length += text.length
 
     if (length >= PAGE_LENGTH) {
-      next = JSON.stringify(toJson([table, key] satisfies Cursor))
+      nextCursor = JSON.stringify(toJson([table, key] satisfies Cursor))
       break
     }
   }
 
+  // Only the first page has the schema and the alarm.
   const schema = JSON.stringify(readSchema(storage).map(({ sql }) => sql))
   const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
   const content = `{${head}"rows":[${rows}],"entries":[${entries}]}`
 
-  return `{"content":${content},"next":${JSON.stringify(next)},"version":"${version}"}`
+  return `{"content":${content},"next":${JSON.stringify(nextCursor)},"version":"${version}"}`
 }
 
 /** A row of a table, or an entry of the key-value storage. */
@@ -71,15 +73,16 @@ interface Item {
 }
 
 /**
- * Reads in small batches, because SQLite cannot drop a table while a query still has unread rows.
+ * Yields every row and entry after the cursor. It reads in small batches, because SQLite cannot
+ * drop a table while a query still has unread rows.
  */
 function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
-  const tables = [...listTables(storage), ENTRIES]
+  const tables = [...listTables(storage), KEY_VALUE_TABLE]
   const [lastTable, lastKey] = after ?? []
   const firstIndex = lastTable === undefined ? 0 : tables.indexOf(lastTable)
 
   for (const table of tables.slice(firstIndex)) {
-    const read = table === ENTRIES ? entryReader(storage) : rowReader(storage, table)
+    const read = table === KEY_VALUE_TABLE ? entryReader(storage) : rowReader(storage, table)
 
     let batch = read(table === lastTable ? lastKey : undefined)
     while (batch.length > 0) {
@@ -89,6 +92,7 @@ function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): 
   }
 }
 
+/** Returns the next few items after the given key. An empty batch marks the end. */
 type BatchReader = (afterKey: readonly unknown[] | undefined) => Item[]
 
 function entryReader({ kv }: DurableObjectStorage): BatchReader {
@@ -98,10 +102,11 @@ function entryReader({ kv }: DurableObjectStorage): BatchReader {
 
     return entries
       .filter(([name]) => !name.startsWith(OWN_PREFIX))
-      .map(([name, value]) => ({ table: ENTRIES, key: [name], values: [name, value] }))
+      .map(([name, value]) => ({ table: KEY_VALUE_TABLE, key: [name], values: [name, value] }))
   }
 }
 
+/** Reads a table in the order of its primary key, or of its `rowid` if it has none. */
 function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
   const columns = sql
     .exec<{ name: string; pk: number }>(`PRAGMA table_info(${quoted(table)})`)
@@ -112,6 +117,8 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
   return (key) => {
     const where = key === undefined ? '' : `WHERE (${keys}) > (${keys.map(() => '?')})`
     const query = `SELECT ${keys}, * FROM ${quoted(table)} ${where} ORDER BY ${keys} LIMIT ${PAGE_BATCH_ROWS}`
+
+    // The query selects the key's columns in front of the row's own.
     return [...sql.exec(query, ...(key ?? [])).raw()].map((row) => ({
       table,
       key: row.slice(0, keys.length),

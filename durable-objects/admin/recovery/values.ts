@@ -1,5 +1,8 @@
 // Converts stored values to JSON and back. Values that JSON cannot represent become an object with
 // one field, whose name is the value's type.
+//
+// For example, `5n` becomes `{ bigint: '5' }`. Plain objects are wrapped too, as `{ Object: … }`,
+// so that they cannot be mistaken for such a value.
 
 interface NativeBase64 {
   toBase64(): string
@@ -83,6 +86,7 @@ export function toJson(value: unknown): unknown {
   throw new TypeError(`a backup cannot hold ${Object.prototype.toString.call(value)}`)
 }
 
+/** Reverses `toJson`. Throws a TypeError for an unknown type. */
 export function fromJson(json: unknown): unknown {
   if (typeof json !== 'object' || json === null) {
     return json

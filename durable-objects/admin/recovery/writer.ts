@@ -15,6 +15,9 @@ import { fromJson } from './values.ts'
 const STAGE = `${OWN_PREFIX}pages`
 const STAGE_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
 
+/**
+ * The result of writing a page. After a complete restore, the caller must set or clear the alarm.
+ */
 export interface Written {
   readonly outcome: Outcome
   readonly alarmAtMs?: number | null | undefined
@@ -28,6 +31,8 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { sql } = storage
 
   return storage.transactionSync((): Written => {
+    // An object that has data is left alone, unless the request allows replacing it. Both that and
+    // a first page discard whatever an earlier attempt has staged.
     const isSkipped = !write.mayReplace && hasData(storage)
     if (write.number === 0 || isSkipped) {
       sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
@@ -50,6 +55,7 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   })
 }
 
+/** Stores a page in parts, because it may be larger than a row can be. */
 function stagePage(sql: SqlStorage, { restore, number, bytes }: PageWrite): void {
   sql.exec(STAGE_TABLE)
 
@@ -62,7 +68,7 @@ function stagePage(sql: SqlStorage, { restore, number, bytes }: PageWrite): void
 /** Replaces the object's data with the staged pages, followed by the last page. */
 function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
   const { sql } = storage
-  clear(storage)
+  deleteAllData(storage)
 
   let alarmAtMs: number | null | undefined
   for (let page = 0; page <= last.number; page++) {
@@ -73,7 +79,7 @@ function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
     }
 
     alarmAtMs ??= content.alarmAtMs
-    insert(storage, content)
+    insertPage(storage, content)
   }
 
   sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
@@ -113,7 +119,7 @@ function stagedText(sql: SqlStorage, page: number): string {
   return [...parts].map(({ part }) => decoder.decode(part, { stream: true })).join('')
 }
 
-function clear(storage: DurableObjectStorage): void {
+function deleteAllData(storage: DurableObjectStorage): void {
   for (const table of listTables(storage)) {
     storage.sql.exec(`DROP TABLE ${quoted(table)}`)
   }
@@ -125,7 +131,7 @@ function clear(storage: DurableObjectStorage): void {
   }
 }
 
-function insert(
+function insertPage(
   { sql, kv }: DurableObjectStorage,
   { schema = [], rows, entries }: PageContent,
 ): void {

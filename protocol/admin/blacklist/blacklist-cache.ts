@@ -59,7 +59,11 @@ export class BlacklistCopy {
     }
 
     const ban = this.#bans.get(peerIdText(peer))
-    const hasEnded = nowMs >= (ban?.untilMs ?? Number.POSITIVE_INFINITY)
+    if (ban === undefined) {
+      return undefined
+    }
+
+    const hasEnded = ban.untilMs !== null && nowMs >= ban.untilMs
     return hasEnded ? undefined : ban
   }
 }
@@ -67,6 +71,7 @@ export class BlacklistCopy {
 export class BlacklistCache {
   readonly #copies = new Map<string, BlacklistCopy>()
 
+  /** Returns the network's copy, which is empty if it has not been fetched yet. */
   of(network: string): BlacklistCopy {
     if (this.#copies.size >= COPIES_MAX && !this.#copies.has(network)) {
       this.#copies.clear()
@@ -83,5 +88,10 @@ export class BlacklistCache {
  * days to fit a 32-bit field.
  */
 export function banRetryAfterMs(untilMs: number | null, nowMs: number): number {
-  return untilMs === null ? 0 : Math.min(Math.max(1, Math.ceil(untilMs - nowMs)), 2 ** 32 - 1)
+  if (untilMs === null) {
+    return 0
+  }
+
+  const remainingMs = Math.max(1, Math.ceil(untilMs - nowMs))
+  return Math.min(remainingMs, 2 ** 32 - 1)
 }

@@ -62,12 +62,15 @@ export interface Offender {
   readonly listing: Listing | undefined
   /** The number of automatic bans, minus those that have been forgiven. */
   readonly strikes: number
+  /** When the last automatic ban began. */
   readonly struckAtMs: number
+  /** The weight of the peer's offences as of `weighedAtMs`. It decays from then on. */
   readonly weight: number
   readonly weighedAtMs: number
   readonly offences: OffenceCounts
 }
 
+/** The details of a ban that an administrator sets. It is permanent if `untilMs` is null. */
 export interface AdminTerms {
   readonly reason: Offence | 'admin'
   readonly untilMs: number | null
@@ -76,13 +79,16 @@ export interface AdminTerms {
 
 export type BlacklistInput =
   | { readonly kind: 'offended'; readonly id: PeerId; readonly counts: OffenceCounts }
+  /** An administrator bans the peer. */
   | { readonly kind: 'list'; readonly id: PeerId; readonly terms: AdminTerms }
+  /** Lifts the peer's ban. */
   | { readonly kind: 'unlist'; readonly id: PeerId }
 
 export type BlacklistEffect =
   /** The peer was listed, or its listing has changed. */
   | { readonly kind: 'listed'; readonly listing: Listing }
   | { readonly kind: 'unlisted'; readonly id: PeerId }
+  /** There was no ban to lift. */
   | { readonly kind: 'notListed'; readonly id: PeerId }
   /**
    * The ban is refused, because the blacklist is already full of bans that administrators have set.
@@ -90,6 +96,7 @@ export type BlacklistEffect =
   | { readonly kind: 'full' }
   /** Store this record on disk, replacing the previous record for the peer. */
   | { readonly kind: 'store'; readonly offender: Offender }
+  /** Delete the peer's record from disk. */
   | { readonly kind: 'forget'; readonly id: PeerId }
 
 export type Ban = Pick<Listing, 'id' | 'untilMs'>
@@ -107,52 +114,58 @@ export interface BlacklistService {
   listedSince(version: string | undefined): ListedPeers | undefined
   /** Records the offences, and then returns the same result as `listedSince`. */
   offended(report: OffenceReport, version?: string): ListedPeers | undefined
+  /** Returns the peer's current ban, if it has one. */
   listing(peer: Uint8Array): Listing | undefined
+  /** Returns all current bans, with the details that administrators see. */
   listings(): readonly Listing[]
   /** Bans a peer on behalf of an administrator. Returns undefined if the list is full. */
-  list(peer: Uint8Array, terms: AdminTerms): Listing | undefined
+  ban(peer: Uint8Array, terms: AdminTerms): Listing | undefined
   /** Lifts a ban. Returns false if the peer was not banned. */
-  unlist(peer: Uint8Array): boolean
+  unban(peer: Uint8Array): boolean
 }
 
 export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect> {
   /** No timer is needed, because readers compare `untilMs` with the current time. */
   readonly wakeAtMs = undefined
   /** Ordered from least to most recently updated. */
-  readonly #known = new Map<PeerId, Offender>()
+  readonly #offenders = new Map<PeerId, Offender>()
   readonly #sizeMax: number
 
   constructor(stored: Iterable<Offender> = [], sizeMax = OFFENDERS_KNOWN_MAX) {
     this.#sizeMax = sizeMax
     for (const offender of stored) {
-      this.#known.set(offender.id, offender)
+      this.#offenders.set(offender.id, offender)
     }
   }
 
   receive(input: BlacklistInput, nowMs: number): readonly BlacklistEffect[] {
     switch (input.kind) {
       case 'offended':
-        return this.#offended(input.id, input.counts, nowMs)
+        return this.#recordOffences(input.id, input.counts, nowMs)
       case 'list':
-        return this.#list(input.id, input.terms, nowMs)
+        return this.#ban(input.id, input.terms, nowMs)
       case 'unlist':
-        return this.#unlist(input.id, nowMs)
+        return this.#unban(input.id, nowMs)
     }
   }
 
   /** Returns undefined if the peer is not listed now. */
   listing(id: PeerId, nowMs: number): Listing | undefined {
-    return activeListing(this.#known.get(id), nowMs)
+    return activeListing(this.#offenders.get(id), nowMs)
   }
 
   listings(nowMs: number): readonly Listing[] {
-    return [...this.#known.values()]
+    return [...this.#offenders.values()]
       .map((offender) => activeListing(offender, nowMs))
       .filter((listing) => listing !== undefined)
   }
 
-  #offended(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
-    const before = this.#known.get(id) ?? newOffender(id, nowMs)
+  /**
+   * Adds to the peer's weight, and bans it once that reaches the threshold, unless it is banned
+   * already.
+   */
+  #recordOffences(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
+    const before = this.#offenders.get(id) ?? newOffender(id, nowMs)
     const offences = addOffenceCounts(before.offences, counts)
     const weight = decayedWeight(before, nowMs) + offenceWeight(counts)
     const updated = { ...before, offences, weight, weighedAtMs: nowMs }
@@ -184,14 +197,14 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     return [{ kind: 'listed', listing }, ...this.#store(banned, nowMs)]
   }
 
-  #list(
+  #ban(
     id: PeerId,
     { reason, untilMs, note }: AdminTerms,
     nowMs: number,
   ): readonly BlacklistEffect[] {
-    const before = this.#known.get(id) ?? newOffender(id, nowMs)
-    const isManual = activeListing(before, nowMs)?.source === 'admin'
-    if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) {
+    const before = this.#offenders.get(id) ?? newOffender(id, nowMs)
+    const hasAdminBan = activeListing(before, nowMs)?.source === 'admin'
+    if (!hasAdminBan && this.#countAdminBans(nowMs) >= this.#sizeMax) {
       return [{ kind: 'full' }]
     }
 
@@ -211,12 +224,12 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   }
 
   /** Lifts a ban, and also clears the peer's weight and strikes so that it gets a fresh start. */
-  #unlist(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
-    if (activeListing(this.#known.get(id), nowMs) === undefined) {
+  #unban(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
+    if (activeListing(this.#offenders.get(id), nowMs) === undefined) {
       return [{ kind: 'notListed', id }]
     }
 
-    this.#known.delete(id)
+    this.#offenders.delete(id)
     return [
       { kind: 'unlisted', id },
       { kind: 'forget', id },
@@ -230,10 +243,10 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   /** Updates a peer's record in memory, which makes it the most recent one. */
   #update(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
-    this.#known.delete(offender.id)
-    this.#known.set(offender.id, offender)
+    this.#offenders.delete(offender.id)
+    this.#offenders.set(offender.id, offender)
 
-    return this.#makeRoom(nowMs)
+    return this.#evictIfFull(nowMs)
   }
 
   /**
@@ -241,15 +254,15 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
    * banned, then those banned automatically. Among equals, the least recently updated peer is
    * evicted.
    */
-  #makeRoom(nowMs: number): readonly BlacklistEffect[] {
-    if (this.#known.size <= this.#sizeMax) {
+  #evictIfFull(nowMs: number): readonly BlacklistEffect[] {
+    if (this.#offenders.size <= this.#sizeMax) {
       return []
     }
 
     let victim: Offender | undefined
     let victimRank: number = EVICTION_RANK.never
 
-    for (const offender of this.#known.values()) {
+    for (const offender of this.#offenders.values()) {
       const rank = evictionRank(offender, nowMs)
       if (rank < victimRank) {
         victim = offender
@@ -265,11 +278,13 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       return []
     }
 
-    this.#known.delete(victim.id)
+    this.#offenders.delete(victim.id)
+
+    // A peer that was never banned has no record on disk (invariant 3).
     return victim.listing === undefined ? [] : [{ kind: 'forget', id: victim.id }]
   }
 
-  #countManual(nowMs: number): number {
+  #countAdminBans(nowMs: number): number {
     return this.listings(nowMs).filter(({ source }) => source === 'admin').length
   }
 }
@@ -300,7 +315,11 @@ function newOffender(id: PeerId, nowMs: number): Offender {
 
 function activeListing(offender: Offender | undefined, nowMs: number): Listing | undefined {
   const listing = offender?.listing
-  const hasEnded = nowMs >= (listing?.untilMs ?? Number.POSITIVE_INFINITY)
+  if (listing === undefined) {
+    return undefined
+  }
+
+  const hasEnded = listing.untilMs !== null && nowMs >= listing.untilMs
   return hasEnded ? undefined : listing
 }
 

@@ -5,6 +5,7 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
 
+/** A peer is banned once the weights of its recent offences add up to `OFFENCE_LISTED_AT`. */
 export const OFFENCE_WEIGHTS = {
   /** The peer kept sending frames or HTTP requests after hundreds of them had been refused. */
   flooding: 10,
@@ -45,6 +46,7 @@ export interface OffenceReport {
   readonly counts: OffenceCounts
 }
 
+/** Returns the offence behind the reason for dropping a frame, or undefined if it is not one. */
 export function toOffence(reason: string): Offence | undefined {
   if (reason === 'wrong-signature' || reason === 'wrong-key') {
     return 'forged'
@@ -83,6 +85,7 @@ export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCou
 export class OffenceCounter {
   readonly #peers = new BoundedMap<PeerId, OffenceCounts>(OFFENDERS_COUNTED_MAX)
 
+  /** Counts one offence. Returns a report, and starts again from zero, once there are enough. */
   count(peer: Uint8Array, offence: Offence): OffenceReport | undefined {
     const id = peerIdText(peer)
     const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })

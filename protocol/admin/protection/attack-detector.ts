@@ -48,15 +48,14 @@ export interface Attack extends Pattern {
   readonly isNarrow?: true
 }
 
+/** The requests of one pattern in the current window. */
 interface Tally {
   requests: number
   refused: number
-  /**
-   * Refused requests per source address. `spread` is their sum after capping each address at
-   * `ATTACK_SOURCE_SHARE` of the threshold.
-   */
+  /** Refused requests per source address. */
   readonly sources: Map<string, number>
-  spread: number
+  /** The sum of those, after capping each address at `ATTACK_SOURCE_SHARE` of the threshold. */
+  cappedRefusals: number
   /**
    * The weight inherited from the evicted tally. Without it, a new pattern would always be the next
    * to be evicted.
@@ -72,7 +71,7 @@ function countRefusal(tally: Tally, source: string, perSourceMax: number): void 
   tally.refused++
 
   if (before < perSourceMax) {
-    tally.spread++
+    tally.cappedRefusals++
   }
 
   if (before > 0 || tally.sources.size < SOURCES_MAX) {
@@ -112,15 +111,18 @@ export class AttackDetector {
       countRefusal(tally, source, requestsMin * ATTACK_SOURCE_SHARE)
     }
 
-    if (tally.requests < requestsMin || tally.refused < tally.requests * ATTACK_REFUSED_SHARE) {
+    const isMostlyRefused = tally.refused >= tally.requests * ATTACK_REFUSED_SHARE
+    if (tally.requests < requestsMin || !isMostlyRefused) {
       return undefined
     }
 
     // The refusals come from too few addresses to penalize everyone who matches the pattern.
-    if (tally.spread < requestsMin * ATTACK_REFUSED_SHARE) {
+    if (tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE) {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     }
 
+    // Each further request prolongs the attack, until it has lasted long enough to be blocked. A
+    // block is never extended.
     const attack = this.#activeAttack(key, nowMs) ?? this.#beginAttack(key, pattern, nowMs)
     if (attack?.isBlocked === false) {
       attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
@@ -151,6 +153,7 @@ export class AttackDetector {
     return attack !== undefined && nowMs < attack.untilMs ? attack : undefined
   }
 
+  /** Returns undefined if we already track as many attacks as we can. */
   #beginAttack(key: string, pattern: Pattern, nowMs: number): Attack | undefined {
     if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) {
       return undefined
@@ -179,14 +182,17 @@ export class AttackDetector {
   #addTally(key: string): Tally {
     let inherited = 0
     if (this.#tallies.size >= PATTERNS_MAX) {
-      const [lightest, tally] = [...this.#tallies].reduce((a, b) =>
-        tallyWeight(b[1]) < tallyWeight(a[1]) ? b : a,
-      )
-      inherited = tallyWeight(tally)
-      this.#tallies.delete(lightest)
+      const weights = [...this.#tallies].map(([key, tally]) => ({
+        key,
+        weight: tallyWeight(tally),
+      }))
+      const lightest = weights.reduce((a, b) => (b.weight < a.weight ? b : a))
+
+      inherited = lightest.weight
+      this.#tallies.delete(lightest.key)
     }
 
-    const tally = { requests: 0, refused: 0, sources: new Map(), spread: 0, inherited }
+    const tally = { requests: 0, refused: 0, sources: new Map(), cappedRefusals: 0, inherited }
     this.#tallies.set(key, tally)
     return tally
   }

@@ -49,7 +49,9 @@ export const STAGED_ROW_BYTES = MIB
 /** Cloudflare's limit on the length of an object name. */
 export const OBJECT_NAME_LENGTH_MAX = 1_024
 
-/** Only objects in a drill's network can be erased. */
+/**
+ * A drill rehearses a restore in a throwaway network. Only objects in such a network can be erased.
+ */
 export const DRILL_NETWORK = /^drill-[\da-f]{32}\//
 
 export interface StoredObject {
@@ -65,6 +67,7 @@ export function storeName({ binding, name }: StoredObject): string {
 
 /** The service that lists all objects that have stored data. */
 export interface CatalogService {
+  /** Records that an object has data, or that its data was deleted. */
   note(object: StoredObject, isDeleted: boolean): void
   /**
    * Returns the next page of objects in one network, or in all networks. An empty page marks the
@@ -97,6 +100,7 @@ export interface Page {
 export interface PageWrite {
   /** An id that all pages of one restore share. */
   readonly restore: string
+  /** The page's position in the backup, starting at 0. */
   readonly number: number
   readonly isLast: boolean
   /** If false, an object that already has data is left unchanged. */
@@ -116,11 +120,17 @@ export type RecoveryRequest =
    * succeeded.
    */
   | { readonly kind: 'mark'; readonly restore: string }
+  /** Rolls the storage back to this time. */
   | { readonly kind: 'rewind'; readonly toMs: number }
+  /** Deletes all data. */
   | { readonly kind: 'erase' }
   /** Returns the id of the last restore, or 'empty'. */
   | { readonly kind: 'confirm' }
 
+/**
+ * A page is `staged` until the last one has `restored` the object. It is `skipped` if the object
+ * has data that must not be replaced.
+ */
 export const OUTCOMES = ['staged', 'restored', 'skipped'] as const
 export type Outcome = (typeof OUTCOMES)[number]
 

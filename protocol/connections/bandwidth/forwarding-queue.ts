@@ -29,6 +29,7 @@ type Flow<Item> = {
   readonly from: string
   readonly to: string
   readonly items: Item[]
+  /** The sum of `recordCost` over the items. */
   cost: number
 }
 
@@ -37,7 +38,9 @@ const recordCost = ({ bytes }: Forwarded) => bytes.length + OVERHEAD_BYTES
 export class ForwardingQueue<Item extends Forwarded> {
   /** A flow moves to the end when it is served, so that the flows of one sender take turns. */
   readonly #flows = new Set<Flow<Item>>()
+  /** The position of each sender that has records waiting. */
   readonly #positions = new Map<string, number>()
+  /** For each receiver, the cost of the records that have left the queue but are not settled. */
   readonly #unacknowledgedBytes = new Map<string, number>()
   /**
    * The highest position so far. A sender moves here when it is served, and starts here, so that
@@ -95,6 +98,7 @@ export class ForwardingQueue<Item extends Forwarded> {
       return undefined
     }
 
+    // Advance the sender, and move the flow behind the others.
     this.#clock = Math.max(this.#clock, nextPosition(next))
     this.#positions.set(next.from, this.#clock)
     this.#flows.delete(next)
@@ -126,7 +130,8 @@ export class ForwardingQueue<Item extends Forwarded> {
       this.#flows.delete(flow)
     }
 
-    if (![...this.#flows].some(({ from }) => from === flow.from)) {
+    const hasSenderBacklog = [...this.#flows].some(({ from }) => from === flow.from)
+    if (!hasSenderBacklog) {
       this.#positions.delete(flow.from)
     }
 

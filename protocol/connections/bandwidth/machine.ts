@@ -12,22 +12,20 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import type { Share } from '../../core/base/traffic.ts'
 import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
-import type { ConnectionSettings } from '../settings.ts'
-import { Bucket } from './bucket.ts'
+import { ForwardingLimits } from './forwarding-limits.ts'
 import { Pacer } from './pacer.ts'
+import { PeerState, UNLIMITED } from './peer-state.ts'
 import { type SendRequest, Shares } from './shares.ts'
+import type {
+  BandwidthConfig,
+  BandwidthEffect,
+  BandwidthInput,
+  Limit,
+  SendPolicy,
+} from './types.ts'
 
 /** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
-/**
- * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding
- * rate is high, and grows back while it is low.
- */
-const ADAPT_MS = 5_000
-const BUSY_ABOVE = 0.8
-const BUSY_FACTOR = 0.8
-const QUIET_BELOW = 0.5
-const QUIET_FACTOR = 1.2
 /** The queueing delay that bulk streams may add while they yield to live traffic. */
 const QUEUE_DELAY_MS = 25
 /** A link counts as high-latency above this round-trip time. */
@@ -56,112 +54,8 @@ const RESEND_LIMIT_MS = LIVE_MS / 3
 const BUSY_SENDER_FRACTION = 0.02
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
-/** The per-peer forwarding limit never shrinks below this fraction of its setting. */
-const FORWARD_FACTOR_MIN = 0.05
+
 const KILOBIT_BYTES = 125
-const UNLIMITED = Number.POSITIVE_INFINITY
-
-interface BandwidthConfig {
-  readonly settings: ConnectionSettings
-  /** Returns true while this client is in a call, a game or a live stream. */
-  readonly isLive: () => boolean
-  readonly getRoundTripMs: (peer: string) => number | undefined
-}
-
-/** What a receiver asks of a sender: to let bulk streams yield, and to keep to a rate. */
-export interface Limit {
-  readonly isLive: boolean
-  readonly kbps: number
-}
-
-export type BandwidthInput =
-  | ({ readonly kind: 'message'; readonly forOthers: boolean } & SendRequest)
-  /**
-   * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each
-   * lane asks for only one at a time. `isCounted` marks the beginning of a channel message, which
-   * counts towards `sendsPerSecond`.
-   */
-  | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
-  /** A stream may be granted fewer bytes than it requested. */
-  | ({ readonly kind: 'stream' } & SendRequest)
-  /** The peer acknowledged data from our streams, or sent us data on its streams. */
-  | {
-      readonly kind: 'moved'
-      readonly peer: string
-      readonly isOurs: boolean
-      readonly bytes: number
-    }
-  /** The peer sent us a reliable channel message. */
-  | { readonly kind: 'received'; readonly peer: string; readonly bytes: number }
-  /** The peer can reach us, and should know our download limit before it sends anything. */
-  | { readonly kind: 'reachable'; readonly peer: string }
-  /** The peer acknowledged the probe, or the probe was lost. */
-  | { readonly kind: 'probed'; readonly peer: string }
-  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
-  /** The link has ended or switched to another path, so earlier measurements no longer apply. */
-  | { readonly kind: 'linkChanged'; readonly peer: string; readonly hasEnded: boolean }
-  | { readonly kind: 'wake' }
-
-export type BandwidthEffect =
-  /** A grant of zero bytes means that the message is refused. */
-  | { readonly kind: 'grant'; readonly ticket: number; readonly bytes: number }
-  /** Send a tiny message to the peer, and dispatch `probed` when it is acknowledged or lost. */
-  | { readonly kind: 'probe'; readonly peer: string }
-  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
-
-/** How to send to one peer, depending on the quality of the link. */
-export interface SendPolicy {
-  /** How long messages are delayed so that several of them can share a packet. */
-  readonly batchMs: number
-  /** On a slow link, only `high` and `critical` messages are forwarded for other peers. */
-  readonly isSlow: boolean
-}
-
-/** Length of a throughput sample. A pause of the same length discards the sample. */
-const SAMPLE_MS = 1_000
-
-/** The limits and measurements for one peer. */
-class PeerState {
-  readonly upload = new Bucket()
-  readonly forwarded = new Bucket()
-  /** One bucket of messages for each priority. */
-  readonly sends = PRIORITIES.map(() => new Bucket())
-  /** Enforces the rate limit that the peer has requested. */
-  readonly requested = new Bucket()
-  requestedKbps = UNLIMITED
-  /** Until this time, the peer counts as having live traffic. */
-  liveUntilMs = Number.NEGATIVE_INFINITY
-  pacer: Pacer | undefined
-  /** When the current batch of messages will be sent. */
-  batchUntilMs = 0
-  /** When the peer last used enough of our download to get a part of the limit. */
-  busyAtMs = Number.NEGATIVE_INFINITY
-  /** The bytes of the messages that the peer has sent us recently. */
-  received = { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 }
-  sentLimit: { readonly kbps: number; readonly atMs: number } | undefined
-  /**
-   * The most recently measured throughput of our streams. It is undefined until the streams have
-   * transferred data for one second.
-   */
-  measuredKbps: number | undefined
-  #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
-
-  acknowledged(bytes: number, nowMs: number): void {
-    const sample = this.#sample
-    if (sample !== undefined && nowMs - sample.lastMs < SAMPLE_MS) {
-      sample.bytes += bytes
-      sample.lastMs = nowMs
-
-      if (nowMs - sample.fromMs < SAMPLE_MS) {
-        return
-      }
-
-      this.measuredKbps = (sample.bytes * 8) / (nowMs - sample.fromMs)
-    }
-
-    this.#sample = { fromMs: nowMs, lastMs: nowMs, bytes: 0 }
-  }
-}
 
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
@@ -172,10 +66,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * proceed.
    */
   readonly #delayed: { readonly request: SendRequest; readonly atMs: number }[] = []
-  readonly #forwarded = new Bucket()
-  #forwardedBytes = 0
-  #forwardFactor = 1
-  #adaptedAtMs: number | undefined
+  readonly #forwarding: ForwardingLimits
   #hasLimitedDownload = false
   #nowMs = 0
   #effects: BandwidthEffect[] = []
@@ -183,6 +74,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   constructor(config: BandwidthConfig) {
     this.#config = config
     this.#shares = new Shares(config.settings)
+    this.#forwarding = new ForwardingLimits(config.settings)
   }
 
   get wakeAtMs(): number | undefined {
@@ -190,8 +82,11 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return atMs === UNLIMITED ? undefined : Math.max(Math.ceil(atMs), Math.floor(this.#nowMs))
   }
 
-  /** Returns false if no limit applies to a message, which can then bypass this machine. */
-  limitsMessage(peer: string, isCounted: boolean): boolean {
+  /**
+   * Returns false if no limit applies to a message, which can then bypass this machine. `isCounted`
+   * means that the message counts towards `sendsPerSecond`.
+   */
+  limitsMessage(peer: string, { isCounted }: { isCounted: boolean }): boolean {
     const { sendsPerSecond } = this.#config.settings
     return this.#maxKbpsTo(peer) < UNLIMITED || (isCounted && sendsPerSecond < UNLIMITED)
   }
@@ -212,8 +107,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   policy(peer: string, nowMs: number): SendPolicy {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     const congested = this.#states.get(peer)?.pacer?.congested
-    const bottleneckKbps =
-      congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
+    const wasRecentlyCongested = congested !== undefined && nowMs < congested.atMs + SLOW_MS
+    const bottleneckKbps = wasRecentlyCongested ? congested.kbps : UNLIMITED
     if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS) {
       return { batchMs: SLOW_BATCH_MS, isSlow: true }
     }
@@ -225,17 +120,19 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   receive(input: BandwidthInput, nowMs: number): readonly BandwidthEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
-    this.#receive(input)
+    this.#handle(input)
 
     // Acknowledgements arrive in batches. If each of them granted a request, the shares that are
     // about to ask again would be passed over (see `Shares.takeReady`).
-    if (input.kind === 'wake' || 'ticket' in input) {
+    const isSendRequest = 'ticket' in input
+    if (input.kind === 'wake' || isSendRequest) {
       this.#grant(nowMs)
     }
 
     return this.#effects
   }
 
+  /** Queues the requests whose per-peer delay is over, and grants what the total upload allows. */
   #grant(nowMs: number): void {
     const firstNotDue = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
     const dueCount = firstNotDue < 0 ? this.#delayed.length : firstNotDue
@@ -248,7 +145,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     }
   }
 
-  #receive(input: BandwidthInput): void {
+  #handle(input: BandwidthInput): void {
     switch (input.kind) {
       case 'message':
         return this.#requestMessage(input, input.forOthers)
@@ -294,6 +191,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   // ---- messages ---------------------------------------------------------------------------------
 
+  /** Refuses a message, or delays it for the per-peer limit and for the batch that it joins. */
   #requestMessage(request: SendRequest, forOthers: boolean): void {
     const { ticket, peer, bytes, priority } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
@@ -303,7 +201,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
     const isTooSlowToForward = forOthers && isSlow && !isUrgent
-    if (isFull || isTooSlowToForward || (forOthers && !this.#chargeForwarding(peer, bytes))) {
+    let isAllowed = !isFull && !isTooSlowToForward
+    if (isAllowed && forOthers) {
+      isAllowed = this.#forwarding.tryCharge(state.forwarded, bytes, this.#nowMs)
+    }
+
+    if (!isAllowed) {
       this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
       return
     }
@@ -313,6 +216,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return this.#delay(request, atMs)
     }
 
+    // The first message after a batch has left opens the next one.
     if (state.batchUntilMs <= this.#nowMs) {
       state.batchUntilMs = this.#nowMs + batchMs
     }
@@ -320,9 +224,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
+  /** Delays a fragment for our upload limit, the peer's download limit and `sendsPerSecond`. */
   #requestFragment(request: SendRequest, isCounted: boolean): void {
     const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
     const { upload, sends, requested, requestedKbps } = this.#getState(request.peer)
+
+    // Each priority may send `priorityRatio` times as many messages as the next lower one.
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
 
@@ -335,66 +242,17 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, allowedAtMs, countedAtMs ?? 0))
   }
 
-  /**
-   * Returns true if both the total and the per-peer forwarding limit have room for these bytes.
-   */
+  /** Returns true if the forwarding limits have room for these bytes. */
   mayForward(peer: string, bytes: number, nowMs: number): boolean {
-    const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#nowMs = nowMs
-    this.#adaptForwardingLimit()
-
-    const { forwarded } = this.#getState(peer)
-    const peerKbps = peerForwardKbps * this.#forwardFactor
-    const isOverLimit =
-      this.#forwarded.readyAtMs(bytes, forwardKbps, burstMs) > nowMs ||
-      forwarded.readyAtMs(bytes, peerKbps, burstMs) > nowMs
-
-    return !isOverLimit
-  }
-
-  /** Counts the bytes towards both forwarding limits, or returns false if they do not fit. */
-  #chargeForwarding(peer: string, bytes: number): boolean {
-    if (!this.mayForward(peer, bytes, this.#nowMs)) {
-      return false
-    }
-
-    const { forwardKbps, peerForwardKbps } = this.#config.settings
-    this.#forwarded.take(bytes, forwardKbps, this.#nowMs)
-    this.#getState(peer).forwarded.take(bytes, peerForwardKbps * this.#forwardFactor, this.#nowMs)
-    this.#forwardedBytes += bytes
-
-    return true
-  }
-
-  /**
-   * Lowers the per-peer forwarding limit while the total limit is nearly reached, so that a few
-   * peers cannot use up all of the bandwidth.
-   */
-  #adaptForwardingLimit(): void {
-    const { forwardKbps } = this.#config.settings
-    this.#adaptedAtMs ??= this.#nowMs
-
-    const elapsedMs = this.#nowMs - this.#adaptedAtMs
-    if (elapsedMs < ADAPT_MS) {
-      return
-    }
-
-    const utilisation = (this.#forwardedBytes * 8) / elapsedMs / forwardKbps
-    let step = 1
-    if (utilisation > BUSY_ABOVE) {
-      step = BUSY_FACTOR
-    } else if (utilisation < QUIET_BELOW) {
-      step = QUIET_FACTOR
-    }
-
-    const factor = this.#forwardFactor * step ** Math.floor(elapsedMs / ADAPT_MS)
-    this.#forwardFactor = Math.min(1, Math.max(FORWARD_FACTOR_MIN, factor))
-    this.#forwardedBytes = 0
-    this.#adaptedAtMs = this.#nowMs
+    return this.#forwarding.hasRoom(this.#getState(peer).forwarded, bytes, nowMs)
   }
 
   // ---- streams ----------------------------------------------------------------------------------
 
+  /**
+   * Cuts a stream's request down to one chunk, and delays it for the slowest limit that applies.
+   */
   #requestStream(request: SendRequest): void {
     const { peer, share } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
@@ -457,6 +315,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return this.#hasLimitedDownload
   }
 
+  /** Counts a message. A peer that sends enough of them gets a part of the download limit. */
   #countReceived(peer: string, bytes: number): void {
     const state = this.#getState(peer)
     if (this.#nowMs >= state.received.sinceMs + RESEND_LIMIT_MS) {
@@ -473,6 +332,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#refreshLimit(peer)
   }
 
+  /** Repeats our limit to a peer that is sending to us, at most once per `RESEND_LIMIT_MS`. */
   #refreshLimit(peer: string): void {
     const { sentLimit } = this.#getState(peer)
     if (sentLimit !== undefined && this.#nowMs < sentLimit.atMs + RESEND_LIMIT_MS) {
@@ -484,6 +344,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     }
   }
 
+  /** Sends our limit to a peer, unless it already has this rate. */
   #announceLimit(peer: string): void {
     const kbps = this.#downloadKbpsFor(peer)
     if (kbps !== this.#getState(peer).sentLimit?.kbps) {
@@ -496,6 +357,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#effects.push({ kind: 'limit', peer, ...limit })
   }
 
+  /** Divides our download limit equally between this peer and the other busy senders. */
   #downloadKbpsFor(peer: string): number {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
     const otherSenders = [...this.#states].filter(
@@ -505,12 +367,15 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return Math.min(peerDownloadKbps, downloadKbps / (otherSenders.length + 1))
   }
 
+  // ---- helpers ----------------------------------------------------------------------------------
+
   /** The lowest of our upload limits and the peer's download limit. */
   #maxKbpsTo(peer: string): number {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     return Math.min(uploadKbps, peerUploadKbps, this.#states.get(peer)?.requestedKbps ?? UNLIMITED)
   }
 
+  /** Inserts the request behind all others that are due by the same time. */
   #delay(request: SendRequest, atMs: number): void {
     const index = this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1
     this.#delayed.splice(index, 0, { request, atMs })

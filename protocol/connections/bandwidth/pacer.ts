@@ -2,6 +2,9 @@
 // 6817), it treats any round-trip time above the lowest one as queueing delay, and slows down until
 // that delay is small. WebRTC's own congestion control is not enough, because it only slows down
 // when the queue overflows.
+//
+// A *probe* is a tiny message whose acknowledgement measures the round trip. Only one is in flight
+// at a time.
 
 import { Bucket } from './bucket.ts'
 
@@ -61,18 +64,20 @@ interface Probe {
 }
 
 export class Pacer {
+  /** The rate at which bulk streams may send now. */
   kbps = START_KBPS
   /** The rate at which the link was last congested. */
   congested: { readonly kbps: number; readonly atMs: number } | undefined
   readonly #bucket = new Bucket()
   #probedAtMs = Number.NEGATIVE_INFINITY
-  #isProbing = false
+  #isProbeInFlight = false
   /** The last `FILTER_PROBES` probes. The list is cleared when congestion is detected. */
-  #latest: readonly Probe[] = []
+  #recentProbes: readonly Probe[] = []
   /** The shortest round trips of the previous and the current `BASE_PERIOD_MS`. */
   #previousShortestMs: number
   #shortestMs: number
   #periodEndsAtMs = 0
+  /** When the rate is next halved, if the current probe is still unanswered. */
   #overdueAtMs = 0
   #jitterMs = 0
   /**
@@ -98,19 +103,20 @@ export class Pacer {
    * is an early sign of congestion.
    */
   shouldProbe(nowMs: number): boolean {
-    const sinceMs = nowMs - this.#probedAtMs
-    if (this.#isProbing && nowMs >= this.#overdueAtMs) {
+    const sinceProbeMs = nowMs - this.#probedAtMs
+    if (this.#isProbeInFlight && nowMs >= this.#overdueAtMs) {
       this.kbps = Math.max(FLOOR_KBPS, this.kbps / 2)
       this.#overdueAtMs = nowMs + OVERDUE_MS
     }
 
-    if (this.#isProbing || sinceMs < PROBE_MS) {
+    if (this.#isProbeInFlight || sinceProbeMs < PROBE_MS) {
       return false
     }
 
-    this.#isProbing = true
+    this.#isProbeInFlight = true
     this.#probedAtMs = nowMs
-    this.#overdueAtMs = nowMs + this.#baseMs + OVERDUE_MS + OVERDUE_JITTERS * this.#jitterMs
+    this.#overdueAtMs =
+      nowMs + this.#baseRoundTripMs + OVERDUE_MS + OVERDUE_JITTERS * this.#jitterMs
 
     return true
   }
@@ -119,19 +125,24 @@ export class Pacer {
    * Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that
    * streams do not starve on a noisy link.
    */
-  probed(delayMs: number, nowMs: number): void {
-    if (!this.#isProbing) {
+  probed(allowedDelayMs: number, nowMs: number): void {
+    if (!this.#isProbeInFlight) {
       return
     }
 
-    this.#isProbing = false
+    this.#isProbeInFlight = false
     this.#recordRoundTrip(nowMs - this.#probedAtMs, nowMs)
 
-    const targetMs = delayMs + CONGESTED_JITTERS * this.#jitterMs
-    const queueDelaysMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
+    const targetMs = allowedDelayMs + CONGESTED_JITTERS * this.#jitterMs
+    const queueDelaysMs = this.#recentProbes.map(
+      ({ roundTripMs }) => roundTripMs - this.#baseRoundTripMs,
+    )
     const queueMs = Math.min(...queueDelaysMs)
+
+    // We slow down only if a full set of probes was delayed, and speed up only if the last one was
+    // not.
     const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs
-    const isQueueShort = (queueDelaysMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)
+    const isQueueShort = (queueDelaysMs.at(-1) as number) < Math.max(allowedDelayMs, this.#jitterMs)
 
     if (isCongested) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
@@ -142,6 +153,7 @@ export class Pacer {
     this.#wasLimiting = false
   }
 
+  /** Updates the base round trip, the jitter and the list of recent probes. */
   #recordRoundTrip(roundTripMs: number, nowMs: number): void {
     if (nowMs >= this.#periodEndsAtMs) {
       this.#previousShortestMs = this.#shortestMs
@@ -151,11 +163,11 @@ export class Pacer {
 
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
 
-    const stepMs = Math.abs(roundTripMs - (this.#latest.at(-1)?.roundTripMs ?? roundTripMs))
+    const stepMs = Math.abs(roundTripMs - (this.#recentProbes.at(-1)?.roundTripMs ?? roundTripMs))
     this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES
 
     const probe = { sentAtMs: this.#probedAtMs, roundTripMs }
-    this.#latest = [...this.#latest, probe].slice(-FILTER_PROBES)
+    this.#recentProbes = [...this.#recentProbes, probe].slice(-FILTER_PROBES)
   }
 
   /**
@@ -163,9 +175,11 @@ export class Pacer {
    * That ratio gives the link's rate.
    */
   #bottleneckKbps(): number {
-    const first = this.#latest[0] as Probe
-    const last = this.#latest.at(-1) as Probe
+    const first = this.#recentProbes[0] as Probe
+    const last = this.#recentProbes.at(-1) as Probe
     const sentOverMs = last.sentAtMs - first.sentAtMs
+
+    // The lower bound caps the estimate at twice our rate when the queue is shrinking.
     const addedDelayMs = Math.max(-sentOverMs / 2, last.roundTripMs - first.roundTripMs)
 
     return (this.kbps * sentOverMs) / (sentOverMs + addedDelayMs)
@@ -180,15 +194,16 @@ export class Pacer {
     this.kbps += isNearCongestion ? Math.min(fastStepKbps, slowStepKbps) : fastStepKbps
   }
 
+  /** Drops below the link's rate, by up to half, so that the queue can drain. */
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
-    this.#latest = []
+    this.#recentProbes = []
     this.congested = { kbps: bottleneckKbps, atMs: nowMs }
 
     const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))
     this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, drainingKbps))
   }
 
-  get #baseMs(): number {
+  get #baseRoundTripMs(): number {
     return Math.min(this.#previousShortestMs, this.#shortestMs)
   }
 }

@@ -33,7 +33,9 @@ const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbp
 interface ShareQueue {
   readonly share: Share
   readonly requests: PriorityQueue<SendRequest>
+  /** Refills at the share's minimum rate. While it has tokens, the share is below that rate. */
   readonly floor: Bucket
+  /** Enforces the share's maximum rate. */
   readonly ceiling: Bucket
   /**
    * The number of bytes sent, divided by the share's weight. The share with the lowest value is
@@ -54,7 +56,7 @@ export class Shares {
    * When an idle share becomes active, its `served` count is raised to this value, so that idling
    * gives the share no advantage.
    */
-  #level = 0
+  #currentServed = 0
 
   constructor(settings: ConnectionSettings) {
     this.#settings = settings
@@ -83,7 +85,7 @@ export class Shares {
   push(request: SendRequest): void {
     const queue = this.#queueFor(request)
     if (queue.requests.length === 0) {
-      queue.served = Math.max(queue.served, this.#level)
+      queue.served = Math.max(queue.served, this.#currentServed)
     }
 
     queue.requests.push(request)
@@ -115,12 +117,15 @@ export class Shares {
     return this.#queues[SHARES.indexOf(share)] as ShareQueue
   }
 
+  /** Removes the next request that may be sent now, and charges the buckets for it. */
   #shift(nowMs: number): SendRequest | undefined {
     if (this.readyAtMs > nowMs) {
       return undefined
     }
 
     const { uploadKbps, burstMs } = this.#settings
+
+    // Shares below their minimum rate come first. Among equals, the least served one wins.
     const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
     const starving = ready.filter(
       ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
@@ -137,7 +142,7 @@ export class Shares {
 
     queue.ceiling.take(request.bytes, maxKbps, nowMs)
     this.#upload.take(request.bytes, uploadKbps, nowMs)
-    this.#level = queue.served
+    this.#currentServed = queue.served
     queue.served += request.bytes / weight
 
     return request

@@ -2,6 +2,10 @@
 // manager opens those links, detects failures, closes idle links and keeps the total below the
 // limit. See ../README.md.
 //
+// A link is *held* if a feature (a *holder*) has asked for it, and *used* while the application or
+// a stream depends on it. Either makes it *needed*. The pool also lists links that nobody here
+// needs, such as incoming ones. They close after `idleMs`, unless the peer holds them.
+//
 // Invariants
 // 1. A link that the application uses is never closed.
 // 2. A feature holds a link until it releases the link, or until it receives exactly one `failed`
@@ -14,81 +18,8 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { Backoff } from '../backoff.ts'
 import { ANSWER_WAIT_MS, CONNECTING_MAX } from '../limits.ts'
-import type { ConnectionSettings } from '../settings.ts'
-
-export type LinkState = 'up' | 'suspected' | 'failed'
-
-/** The state of a direct connection or circuit that is open or connecting. */
-export interface LinkReport {
-  readonly peer: string
-  readonly isUp: boolean
-  /** When we last received something from the peer. */
-  readonly receivedAtMs: number
-  /**
-   * True if the application or a stream is using the link, in which case the manager never closes
-   * it.
-   */
-  readonly isUsed: boolean
-}
-
-interface ManagerConfig {
-  readonly settings: ConnectionSettings
-  readonly isServer: boolean
-  /** Returns all of the client's links, including those that the manager did not open. */
-  readonly links: () => Iterable<LinkReport>
-  /**
-   * Returns the peer whose link is least useful to the holder, or undefined if the holder needs all
-   * of these links.
-   */
-  readonly leastUseful: (holder: string, peers: readonly string[]) => string | undefined
-}
-
-export type ManagerInput =
-  | { readonly kind: 'hold'; readonly holder: string; readonly peer: string }
-  /**
-   * With `avoid`, the peer is not tried again for a while, and the link closes immediately unless
-   * it has another holder.
-   */
-  | {
-      readonly kind: 'release'
-      readonly holder: string
-      readonly peer: string
-      readonly avoid?: boolean
-    }
-  /** The peer has started or stopped holding its end of the link. */
-  | { readonly kind: 'heldByPeer'; readonly peer: string; readonly isHeld: boolean }
-  /** The host also dispatches `wake` whenever a link has changed. */
-  | { readonly kind: 'wake' }
-
-export type ManagerEffect =
-  | { readonly kind: 'connect'; readonly peer: string }
-  | { readonly kind: 'close'; readonly peer: string }
-  /** Notify the peer of whether this client holds the link. */
-  | { readonly kind: 'announce'; readonly peer: string; readonly isHeld: boolean }
-  /** Notify a holder of a link's state. Once a link has failed, the holder no longer holds it. */
-  | {
-      readonly kind: 'state'
-      readonly holder: string
-      readonly peer: string
-      readonly state: LinkState
-    }
-
-interface PooledLink {
-  readonly peer: string
-  readonly holders: Set<string>
-  /** An entry is `waiting` while the pool is full or its peer is in backoff. */
-  state: 'waiting' | 'connecting' | 'up' | 'suspected'
-  /**
-   * When the connection attempt began. Once the link is open, this is when we last received
-   * something from the peer.
-   */
-  sinceMs: number
-  openedAtMs: number
-  idleSinceMs: number | undefined
-  isUsed: boolean
-  isHeldByPeer: boolean
-  isAnnounced: boolean
-}
+import { PooledLink } from './pooled-link.ts'
+import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput } from './types.ts'
 
 /**
  * How often to poll links that are connecting or suspected, because they can open or recover
@@ -120,7 +51,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   /** Returns true if this holder can open another link without waiting for room in the pool. */
   hasCapacity(holder: string): boolean {
-    const needed = this.#all.filter(({ holders, isUsed }) => holders.size > 0 || isUsed)
+    const needed = this.#all.filter(({ isNeeded }) => isNeeded)
     return needed.length < this.linksMax || this.#heldBy(holder).length < this.#linksMin
   }
 
@@ -130,24 +61,33 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   isHeld(peer: string): boolean {
-    return (this.#entries.get(peer)?.holders.size ?? 0) > 0
+    return this.#entries.get(peer)?.isHeld ?? false
   }
 
   /**
-   * Returns true if either side holds the link, or if it waits in the pool for `idleMs` to pass.
+   * Returns true if the core must keep the link even when we share no room with the peer. A link
+   * that is merely used lives as long as its use, so it needs no help from the pool.
    */
-  keeps(peer: string): boolean {
+  isRetained(peer: string): boolean {
     const entry = this.#entries.get(peer)
-    return entry !== undefined && (entry.holders.size > 0 || entry.isHeldByPeer || !entry.isUsed)
+    if (entry === undefined) {
+      return false
+    }
+
+    // An unused link is retained too, because the pool itself closes it once `idleMs` has passed.
+    return entry.isHeld || entry.isHeldByPeer || !entry.isUsed
   }
 
   receive(input: ManagerInput, nowMs: number): readonly ManagerEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
+
+    // Whatever the input, we first catch up with the real state of the links, and afterwards bring
+    // the pool back within its limits.
     this.#checkLinks()
-    this.#receive(input)
-    this.#evict()
-    this.#connect()
+    this.#handle(input)
+    this.#evictSurplus()
+    this.#connectWaitingLinks()
 
     for (const entry of this.#all) {
       this.#keepOrClose(entry)
@@ -156,7 +96,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return this.#effects
   }
 
-  #receive(input: ManagerInput): void {
+  #handle(input: ManagerInput): void {
     switch (input.kind) {
       case 'hold':
         return this.#hold(input.holder, input.peer)
@@ -177,7 +117,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const entry = this.#entries.get(peer) ?? this.#add(peer, 'waiting')
     entry.holders.add(holder)
 
-    if (isOpen(entry.state)) {
+    if (entry.isOpen) {
       this.#effects.push({ kind: 'state', holder, peer, state: 'up' })
     }
   }
@@ -192,13 +132,14 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
     this.#backoff.avoid(peer, this.#nowMs)
 
-    if (entry?.holders.size === 0 && !entry.isUsed) {
+    if (entry !== undefined && !entry.isNeeded) {
       this.#close(entry)
     }
   }
 
   // ---- fault detection --------------------------------------------------------------------------
 
+  /** Adds the links that were opened outside the pool, and updates the state of every link. */
   #checkLinks(): void {
     const reports = new Map<string, LinkReport>()
     for (const report of this.#config.links()) {
@@ -217,16 +158,17 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
 
-    const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
+    // An open link survives `failMs` of silence. Any other link counts as open only after recent
+    // traffic: a failed link that the application still uses stays in the host's list, and must not
+    // be reported as open and then fail again (invariant 4).
+    const silenceMaxMs = entry.isOpen ? failMs : Math.min(failMs, suspectMs)
+    const isAlive = report?.isUp === true && this.#nowMs - report.receivedAtMs < silenceMaxMs
+    const hasTimedOut =
+      entry.state === 'connecting' && this.#nowMs >= entry.connectingSinceMs + connectTimeoutMs
 
-    // If the application is using a link that has failed, the link stays open, and the host keeps
-    // listing it although nothing arrives on it. Until the peer responds, we treat such a link as a
-    // new connection attempt (invariant 4).
-    const silenceMaxMs = isOpen(entry.state) ? failMs : Math.min(failMs, suspectMs)
-
-    if (report !== undefined && silentMs < silenceMaxMs) {
-      const state = silentMs >= suspectMs ? 'suspected' : 'up'
-      entry.sinceMs = report.receivedAtMs
+    if (isAlive) {
+      const state = this.#nowMs - report.receivedAtMs >= suspectMs ? 'suspected' : 'up'
+      entry.receivedAtMs = report.receivedAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
 
       if (state !== entry.state) {
@@ -234,15 +176,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       }
 
       entry.state = state
-    } else if (isOpen(entry.state)) {
-      this.#fail(entry)
-    } else if (entry.state === 'connecting' && this.#nowMs >= entry.sinceMs + connectTimeoutMs) {
+    } else if (entry.isOpen || hasTimedOut) {
       this.#fail(entry)
     }
   }
 
   #fail(entry: PooledLink): void {
-    if (entry.holders.size > 0) {
+    if (entry.isHeld) {
       this.#backoff.failed(entry.peer, this.#nowMs)
     }
 
@@ -256,7 +196,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * whenever their pool was full, new peers would end up connected only to attackers, who never
    * refuse a link. Connection attempts do not count towards the limit, because they may fail.
    */
-  #evict(): void {
+  #evictSurplus(): void {
     for (let open = this.#countedLinks; open.length > this.linksMax; open = this.#countedLinks) {
       const entry = this.#leastUseful(open.filter(({ isUsed }) => !isUsed))
       if (entry === undefined) {
@@ -272,7 +212,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * most links has to release one.
    */
   #leastUseful(entries: readonly PooledLink[]): PooledLink | undefined {
-    const unheld = entries.filter(({ holders }) => holders.size === 0)
+    const unheld = entries.filter(({ isHeld }) => !isHeld)
     if (unheld.length > 0) {
       return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
     }
@@ -287,6 +227,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
         break
       }
 
+      // A link that another feature also holds would not be freed, so it is not offered.
       const exclusivePeers = entries
         .filter(({ holders }) => holders.size === 1 && holders.has(holder))
         .map((entry) => entry.peer)
@@ -299,18 +240,15 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return undefined
   }
 
-  #connect(): void {
+  /** Starts connection attempts, oldest request first, as far as the limits allow. */
+  #connectWaitingLinks(): void {
     for (const entry of this.#all) {
       if (entry.state !== 'waiting' || this.isBackingOff(entry.peer, this.#nowMs)) {
         continue
       }
 
-      const started = this.#all.filter(
-        ({ state, holders, isUsed }) => state !== 'waiting' && (holders.size > 0 || isUsed),
-      )
-      const connecting = started.filter(
-        ({ state, holders }) => state === 'connecting' && holders.size > 0,
-      )
+      const started = this.#all.filter(({ state, isNeeded }) => state !== 'waiting' && isNeeded)
+      const connecting = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
       if (connecting.length >= CONNECTING_MAX) {
         return
       }
@@ -319,32 +257,35 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       const isBelowMinimum = (holder: string) =>
         started.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
       const mayOpen = started.length < this.linksMax || [...entry.holders].some(isBelowMinimum)
-      if (entry.holders.size === 0 || !mayOpen) {
+      if (!entry.isHeld || !mayOpen) {
         continue
       }
 
       entry.state = 'connecting'
-      entry.sinceMs = this.#nowMs
+      entry.connectingSinceMs = this.#nowMs
       this.#effects.push({ kind: 'connect', peer: entry.peer })
     }
   }
 
+  /**
+   * Tells the peer whether we hold the link, and closes it if neither side has needed it for
+   * `idleMs`.
+   */
   #keepOrClose(entry: PooledLink): void {
-    const { peer, state, isUsed, isHeldByPeer } = entry
-    const isHeld = entry.holders.size > 0
+    const { peer, state, isHeld, isUsed, isHeldByPeer } = entry
     if (state === 'waiting' && !isHeld) {
       this.#entries.delete(peer)
     }
 
-    if (!isOpen(state)) {
+    if (!entry.isOpen) {
       return
     }
 
-    if (isHeld !== entry.isAnnounced) {
+    if (isHeld !== entry.isAnnouncedAsHeld) {
       this.#effects.push({ kind: 'announce', peer, isHeld })
     }
 
-    entry.isAnnounced = isHeld
+    entry.isAnnouncedAsHeld = isHeld
 
     if (isHeld || isUsed || isHeldByPeer) {
       entry.idleSinceMs = undefined
@@ -358,6 +299,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
+  /** Removes a link from the pool. If it is still used, the connection itself stays open. */
   #close(entry: PooledLink): void {
     this.#entries.delete(entry.peer)
 
@@ -368,33 +310,26 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#notify(entry, 'failed')
   }
 
-  #dueAtMs({ peer, state, sinceMs, idleSinceMs = NEVER }: PooledLink): number {
+  /** Returns when the link must next be checked. */
+  #dueAtMs(entry: PooledLink): number {
+    const { peer, state, connectingSinceMs, receivedAtMs, idleSinceMs = NEVER } = entry
     const { connectTimeoutMs, suspectMs, failMs, idleMs } = this.#config.settings
     switch (state) {
       case 'waiting':
         return this.isBackingOff(peer, this.#nowMs) ? this.#backoff.retryAtMs(peer) : NEVER
       case 'connecting':
-        return Math.min(sinceMs + connectTimeoutMs, this.#nowMs + CHECK_MS)
+        return Math.min(connectingSinceMs + connectTimeoutMs, this.#nowMs + CHECK_MS)
       case 'up':
-        return Math.min(sinceMs + suspectMs, idleSinceMs + idleMs)
+        return Math.min(receivedAtMs + suspectMs, idleSinceMs + idleMs)
       case 'suspected':
-        return Math.min(sinceMs + failMs, this.#nowMs + CHECK_MS)
+        return Math.min(receivedAtMs + failMs, this.#nowMs + CHECK_MS)
     }
   }
 
-  #add(peer: string, state: PooledLink['state']): PooledLink {
-    const entry = {
-      peer,
-      holders: new Set<string>(),
-      state,
-      sinceMs: this.#nowMs,
-      openedAtMs: NEVER,
-      idleSinceMs: undefined,
-      isUsed: false,
-      isHeldByPeer: false,
-      isAnnounced: false,
-    }
+  // ---- helpers ----------------------------------------------------------------------------------
 
+  #add(peer: string, state: PooledLink['state']): PooledLink {
+    const entry = new PooledLink(peer, state, this.#nowMs)
     this.#entries.set(peer, entry)
     return entry
   }
@@ -418,9 +353,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * used, or once features have had `ANSWER_WAIT_MS` to claim it.
    */
   get #countedLinks(): readonly PooledLink[] {
-    const isKnown = ({ holders, isUsed, openedAtMs }: PooledLink) =>
-      holders.size > 0 || isUsed || this.#nowMs >= openedAtMs + ANSWER_WAIT_MS
-    return this.#all.filter((entry) => isOpen(entry.state) && isKnown(entry))
+    return this.#all.filter(({ isOpen, isNeeded, openedAtMs }) => {
+      const hadTimeToBeClaimed = this.#nowMs >= openedAtMs + ANSWER_WAIT_MS
+      return isOpen && (isNeeded || hadTimeToBeClaimed)
+    })
   }
 
   get #linksMin(): number {
@@ -428,5 +364,3 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return this.#config.isServer ? serverLinksMin : linksMin
   }
 }
-
-const isOpen = (state: PooledLink['state']) => state === 'up' || state === 'suspected'

@@ -1,14 +1,20 @@
 // Picks the peers that could become neighbours. Candidates come from this peer's home group and
 // from a second group that it joins temporarily. While the edge is unreachable, they come from the
 // introductions of existing neighbours.
+//
+// Each neighbour fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for
+// a supernode. A *hub* is a long-lived peer that serves the peers near it. The parameter `leaving`
+// is a neighbour that the candidate would replace, and that therefore does not count against any
+// limit.
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMs, KM_PER_MS } from './coordinates.ts'
+import type { Group } from './group.ts'
 import { type Candidate, computeScore, lowest, type Neighbour } from './neighbour.ts'
-import type { Group, Slots } from './slots.ts'
+import type { Slots } from './slots.ts'
 import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
 
 /**
@@ -19,6 +25,7 @@ const BETTER_BY = 0.2
 
 export class Candidates {
   readonly backoff = new Backoff()
+  /** The roster of the second group, while we are in it. */
   temporary: Group | undefined
   isEdgeOffline = false
   readonly #config: TopologyConfig
@@ -42,22 +49,27 @@ export class Candidates {
     }
 
     const { random } = this.#config
-    const freeIn = (group: Group | undefined) => this.#freeCandidates(group, slot, nowMs, leaving)
+    const availableIn = (group: Group | undefined) =>
+      this.#availableCandidates(group, slot, nowMs, leaving)
 
     if (this.isNear(slot)) {
-      const free = freeIn(this.#slots.home)
-      return this.#nearest(this.#missingHubs(free)) ?? this.#nearest(free)
+      const available = availableIn(this.#slots.home)
+      return this.#nearest(this.#missingHubs(available)) ?? this.#nearest(available)
     }
 
-    return pickOne(freeIn(this.temporary), random) ?? pickOne(freeIn(this.#slots.home), random)
+    return (
+      pickOne(availableIn(this.temporary), random) ?? pickOne(availableIn(this.#slots.home), random)
+    )
   }
 
+  /** Returns true if the slot is filled by proximity, and false if it is filled at random. */
   isNear(slot: Slot): boolean {
     if (slot !== 'super') {
       return slot === 'near'
     }
 
-    return this.#slots.count((other) => other.slot === 'super' && other.isChosen) === 0
+    const supernodeLinks = this.#slots.count((other) => other.slot === 'super' && other.isChosen)
+    return supernodeLinks === 0
   }
 
   /**
@@ -69,8 +81,8 @@ export class Candidates {
       return undefined
     }
 
-    const free = this.#freeCandidates(this.#slots.home, 'near', nowMs, neighbour)
-    return this.#nearest(this.#missingHubs(free))
+    const available = this.#availableCandidates(this.#slots.home, 'near', nowMs, neighbour)
+    return this.#nearest(this.#missingHubs(available))
   }
 
   /**
@@ -90,12 +102,12 @@ export class Candidates {
       return false
     }
 
-    const isInside = cluster === slots.clusters?.get(to.peer)
+    const isSameCluster = cluster === slots.clusters?.get(to.peer)
     if (slots.roleIn(slots.home, from.peer) === 'hub') {
-      return !isInside && roundTripMs <= interClusterMs
+      return !isSameCluster && roundTripMs <= interClusterMs
     }
 
-    return isInside && roundTripMs <= 2 * clusterDiameterMs
+    return isSameCluster && roundTripMs <= 2 * clusterDiameterMs
   }
 
   /**
@@ -111,10 +123,11 @@ export class Candidates {
       ),
     )
 
+    // We have no experience with a candidate, so we assume that it delivers every message.
     const expectedScore = ({ member }: Candidate) =>
       computeScore(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
-    const free = this.#freeCandidates(this.#slots.home, 'near', nowMs, neighbour)
-    const best = lowest(free, (candidate) => -expectedScore(candidate))
+    const available = this.#availableCandidates(this.#slots.home, 'near', nowMs, neighbour)
+    const best = lowest(available, (candidate) => -expectedScore(candidate))
     const requiredScore = neighbour.score(nowMs) * (1 + BETTER_BY)
 
     return best !== undefined && expectedScore(best) >= requiredScore ? best : undefined
@@ -140,6 +153,7 @@ export class Candidates {
       return known
     }
 
+    // We know nothing else about the peer, so the remaining fields are defaults.
     return {
       peer,
       network: introducer.member.network,
@@ -159,10 +173,10 @@ export class Candidates {
 
     for (const { member: introducer } of bestFirst) {
       const through = introducer.peer
-      const free = (this.introductions.get(through) ?? [])
+      const available = (this.introductions.get(through) ?? [])
         .map((peer) => this.introducedBy(through, peer, nowMs) as OverlayMember)
-        .filter((member) => this.#isFree(member, nowMs))
-      const member = pickOne(free, this.#config.random)
+        .filter((member) => this.#isAvailable(member, nowMs))
+      const member = pickOne(available, this.#config.random)
       if (member !== undefined) {
         return { member, role: 'leaf', through }
       }
@@ -171,7 +185,7 @@ export class Candidates {
     return undefined
   }
 
-  #freeCandidates(
+  #availableCandidates(
     group: Group | undefined,
     slot: Slot,
     nowMs: number,
@@ -181,24 +195,26 @@ export class Candidates {
       return []
     }
 
-    const free: Candidate[] = []
+    const available: Candidate[] = []
     for (const member of group.members) {
       const role = this.#slots.roleIn(group, member.peer)
       const suitsSlot = (role === 'super') === (slot === 'super')
-      if (suitsSlot && this.#isFree(member, nowMs, leaving)) {
-        free.push({ member, role })
+      if (suitsSlot && this.#isAvailable(member, nowMs, leaving)) {
+        available.push({ member, role })
       }
     }
 
-    return free
+    return available
   }
 
-  #isFree(member: OverlayMember, nowMs: number, leaving?: Neighbour): boolean {
+  /** Returns true if the member is not linked to us yet, and we may try it now. */
+  #isAvailable(member: OverlayMember, nowMs: number, leaving?: Neighbour): boolean {
     const slots = this.#slots
     if (member.peer === slots.self.peer || slots.taken.has(member.peer)) {
       return false
     }
 
+    // A light peer forwards nothing, so we pick it only where everyone links to everyone.
     if (!member.isRelayPeer && slots.shape !== 'complete') {
       return false
     }
@@ -210,7 +226,7 @@ export class Candidates {
    * Returns the candidates that would give this peer one of its `hubLinks`, or none if it has them
    * all.
    */
-  #missingHubs(free: readonly Candidate[]): Candidate[] {
+  #missingHubs(available: readonly Candidate[]): Candidate[] {
     const { self, clusters } = this.#slots
     const isWanted = ({ member, role }: Candidate, roundTripMs = this.#distanceMs(member)) =>
       clusters === undefined ? role === 'hub' : this.isClusterLink(self, member, roundTripMs)
@@ -221,17 +237,21 @@ export class Candidates {
     }
 
     const isFull = ({ member }: Candidate) => member.placement?.loadPercent === 100
-    return free.filter((candidate) => !isFull(candidate) && isWanted(candidate))
+    return available.filter((candidate) => !isFull(candidate) && isWanted(candidate))
   }
 
   /**
    * Adds up to 1 ms of random noise, so that peers in the same location do not all pick the same
    * member.
    */
-  #nearest(free: readonly Candidate[]): Candidate | undefined {
-    return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
+  #nearest(available: readonly Candidate[]): Candidate | undefined {
+    return lowest(available, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
 
+  /**
+   * Estimates the round trip to a member, from coordinates if we both have them, or else from
+   * locations.
+   */
   #distanceMs({ cell, placement }: OverlayMember): number {
     const own = this.#slots.self.placement
     if (own !== undefined && placement !== undefined) {

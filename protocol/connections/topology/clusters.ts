@@ -8,6 +8,9 @@
 // low, the youngest hub steps down in the same way. Such a claim counts only within the older half
 // of a cluster, so a newcomer cannot appoint itself. A hub that steps down keeps its links until
 // the usual rounds replace them.
+//
+// A *hub* is a member to which the others in its cluster link first. A *group* is the room in which
+// about a hundred peers of an overlay meet.
 
 import { clusterByRoundTrip } from '../clustering.ts'
 import type { Placement } from '../frames.ts'
@@ -56,6 +59,7 @@ export function findClusters(
       continue
     }
 
+    // Only the better half of the cluster may be hubs, within the configured range.
     const candidatesMax = Math.max(hubsMin, Math.min(hubsMax, members.length / 2))
     const candidates = ranked
       .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
@@ -92,5 +96,6 @@ export function shouldBeHub(peer: string, cluster: Cluster, settings: Connection
   }
 
   const isSpare = hubs.length > settings.hubsMin && hubs.at(-1)?.peer === peer
-  return !(isSpare && loadPercent < settings.hubReleasePercent)
+  const shouldStepDown = isSpare && loadPercent < settings.hubReleasePercent
+  return !shouldStepDown
 }

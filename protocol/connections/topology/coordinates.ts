@@ -62,6 +62,8 @@ export function refine(
   for (let pass = 0; pass < PASSES; pass++) {
     for (const { other, roundTripMs } of samples) {
       const estimate = estimateMs(own, other)
+
+      // A positive force pushes us away from the other peer, because the estimate was too short.
       const force =
         (STEP * (roundTripMs - estimate)) / (1 + estimate) / (1 + roundTripMs / HALF_WEIGHT_MS)
 

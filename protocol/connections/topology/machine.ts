@@ -4,6 +4,9 @@
 // Periodic rounds retry empty slots, replace slow near links and rotate old random links. See
 // ../README.md.
 //
+// Candidates come from *groups*, which are hidden rooms. The peer stays in its home group, and
+// joins a second one only for as long as it needs to open links to random peers.
+//
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.
 // 2. Each `hold` effect is eventually followed by exactly one `release` effect for the same peer.
@@ -11,13 +14,15 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import type { Coordinate, TopologyMessage } from '../frames.ts'
+import type { TopologyMessage } from '../frames.ts'
 import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
-import { type Cluster, shouldBeHub } from './clusters.ts'
-import { coordinateAt, movedMs, refine } from './coordinates.ts'
+import type { Cluster } from './clusters.ts'
+import { Group } from './group.ts'
 import { type Candidate, lowest, Neighbour } from './neighbour.ts'
-import { Group, Slots } from './slots.ts'
+import { OwnPlacement } from './own-placement.ts'
+import { ShapeChoice } from './shape-choice.ts'
+import { Slots } from './slots.ts'
 import type {
   Conduct,
   OverlayMember,
@@ -34,15 +39,6 @@ import type {
  * messages until its next round.
  */
 const REFUSALS_MAX = 3
-/** The sizes at which a growing overlay changes its shape. */
-const REGULAR_FROM = 10
-const LARGE_FROM = 100
-/**
- * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
- * threshold.
- */
-const SHRINK_AT = 0.8
-const SHAPE_DELAY_MS = MINUTE_MS
 /** How often a peer tries to fill empty slots. */
 const DISCOVER_MS = 30_000
 /** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
@@ -54,55 +50,6 @@ const ROTATE_AGE_MS = HOUR_MS
 export const FAILING_MS_MAX = 30_000
 /** Number of forged messages after which a neighbour is dropped. */
 const FORGED_MAX = 3
-/**
- * A peer publishes a new coordinate only after it has moved this far, because the edge forwards
- * each placement to the whole group.
- */
-const REPUBLISH_MS = 10
-
-/**
- * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being
- * rebuilt repeatedly while the size hovers around a threshold.
- */
-export class ShapeChoice {
-  /** Undefined until the overlay's size is known. */
-  shape: Shape | undefined
-  #changeAtMs: number | undefined
-
-  get wakeAtMs(): number | undefined {
-    return this.#changeAtMs
-  }
-
-  update(size: number, isStable: boolean, nowMs: number): void {
-    const next = this.#fittingShape(size, isStable)
-    if (next === this.shape) {
-      this.#changeAtMs = undefined
-      return
-    }
-
-    this.#changeAtMs ??= this.shape === undefined ? nowMs : nowMs + SHAPE_DELAY_MS
-
-    if (nowMs < this.#changeAtMs) {
-      return
-    }
-
-    this.shape = next
-    this.#changeAtMs = undefined
-  }
-
-  #fittingShape(size: number, isStable: boolean): Shape {
-    const reaches = (threshold: number, wasAbove: boolean) =>
-      wasAbove ? size > threshold * SHRINK_AT : size >= threshold
-
-    const wasLarge = this.shape === 'star' || this.shape === 'random'
-    if (reaches(LARGE_FROM, wasLarge)) {
-      return isStable ? 'star' : 'random'
-    }
-
-    const wasAtLeastRegular = wasLarge || this.shape === 'regular'
-    return reaches(REGULAR_FROM, wasAtLeastRegular) ? 'regular' : 'complete'
-  }
-}
 
 type MessageInput = Extract<TopologyInput, { kind: 'message' }>
 type Graft = Extract<TopologyMessage, { kind: 'graft' }>
@@ -113,8 +60,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #config: TopologyConfig
   readonly #slots: Slots
   readonly #candidates: Candidates
+  readonly #placement: OwnPlacement
   readonly #shape = new ShapeChoice()
+  /** The number of peers in the overlay. No link is opened until it is known. */
   #size: number | undefined
+  /** When the next round runs. A round also optimises and rotates if those are due. */
   #discoverAtMs = NEVER
   #optimiseAtMs = NEVER
   #rotateAtMs = NEVER
@@ -125,13 +75,13 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * if there is no such group.
    */
   #rosterDeadlineMs: number | undefined
+  /** False once this round has joined the second group. */
   #mayJoinTemporary = true
   #nextPeerRequestAtMs = 0
   /** The near neighbour for which the last round found a better replacement. */
   #outscored: Neighbour | undefined
   /** The random neighbour that will be pruned once its replacement has joined. */
   #rotating: Neighbour | undefined
-  #coordinate: Coordinate | undefined
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
@@ -139,6 +89,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#config = config
     this.#slots = new Slots(config.self, config.settings)
     this.#candidates = new Candidates(config, this.#slots)
+    this.#placement = new OwnPlacement(config, this.#slots)
   }
 
   get shape(): Shape {
@@ -179,8 +130,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   receive(input: TopologyInput, nowMs: number): readonly TopologyEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
-    this.#receive(input)
+    this.#handle(input)
 
+    // Reports of conduct are frequent, and rarely free a slot. `#recordConduct` refills one that
+    // does.
     if (input.kind !== 'conduct') {
       this.#fillSlots()
     }
@@ -188,7 +141,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return this.#effects
   }
 
-  #receive(input: TopologyInput): void {
+  #handle(input: TopologyInput): void {
     switch (input.kind) {
       case 'size':
         if (this.#size === undefined) {
@@ -220,6 +173,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'wake':
+        // A joined neighbour is overdue because it has stopped delivering messages. Any other has
+        // merely failed to connect or answer, and may be tried again soon.
         for (const neighbour of [...this.#slots.taken.values()]) {
           if (this.#nowMs >= this.#deadlineMs(neighbour)) {
             this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
@@ -240,6 +195,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
+  /** Frees the slot of a failed link, and sends `graft` over one that has just opened. */
   #linkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
     const neighbour = this.#slots.taken.get(peer)
     if (neighbour === undefined) {
@@ -284,9 +240,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#fillSlots()
   }
 
+  /** Returns when we give up on a neighbour, unless it connects, answers or resumes delivering. */
   #deadlineMs({ state, sinceMs, failingSinceMs }: Neighbour): number {
     if (state === 'joined') {
-      return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
+      return failingSinceMs === undefined ? NEVER : failingSinceMs + FAILING_MS_MAX
     }
 
     return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : DISCOVER_MS)
@@ -300,14 +257,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     switch (message.kind) {
       case 'graft':
+        // A sender that already has a slot keeps it. This happens if both sides graft at once.
         return this.#answerGraft(peer, neighbour ?? this.#admit(input, message))
 
       case 'accept':
-        return neighbour === undefined ? this.#send(peer, { kind: 'prune' }) : this.#join(neighbour)
+        // If we have given up on the peer in the meantime, it must not count us as a neighbour.
+        return neighbour === undefined
+          ? this.#send(peer, { kind: 'prune' })
+          : this.#markJoined(neighbour)
 
       case 'prune':
         if (neighbour !== undefined) {
-          this.#pruned(neighbour)
+          this.#onPrune(neighbour)
         }
         return
 
@@ -334,7 +295,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * Handles a `prune` message. A neighbour that misbehaved or left quickly is refused for a while,
    * so that it cannot reset its score or rate limit by rejoining.
    */
-  #pruned(neighbour: Neighbour): void {
+  #onPrune(neighbour: Neighbour): void {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', { sendsPrune: false })
@@ -366,7 +327,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     this.#send(peer, { kind: 'accept' })
-    this.#join(admitted)
+    this.#markJoined(admitted)
   }
 
   #introduceNeighbours(to: Neighbour): void {
@@ -375,7 +336,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#send(to.member.peer, { kind: 'introduce', peers })
   }
 
-  #join(neighbour: Neighbour): void {
+  /** Makes the peer a neighbour, and drops the one that it replaces (invariant 3). */
+  #markJoined(neighbour: Neighbour): void {
     if (neighbour.state === 'joined') {
       return
     }
@@ -393,6 +355,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- filling slots ----------------------------------------------------------------------------
 
+  /** Updates the shape and the clusters, and then opens a link for each slot that is empty. */
   #fillSlots(): void {
     if (this.#size === undefined) {
       return
@@ -414,23 +377,26 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     for (const slot of SLOTS) {
       while (this.#mayGraft && slots.lacks(slot)) {
-        if (!this.#fill(slot)) {
+        if (!this.#tryFill(slot)) {
           break
         }
       }
     }
 
     if (this.#rotating !== undefined) {
-      this.#fill('random', this.#rotating)
+      this.#tryFill('random', this.#rotating)
     }
 
+    // While the second group's roster is on its way, the rotation stays pending.
     if (this.#awaitsRoster) {
       return
     }
 
     this.#rotating = undefined
 
-    if (slots.count(({ state }) => state !== 'joined') === 0) {
+    // New links connect through the second group, so we stay in it until all have been answered.
+    const pendingLinks = slots.count(({ state }) => state !== 'joined')
+    if (pendingLinks === 0) {
       this.#leaveTemporary()
     }
   }
@@ -444,7 +410,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return this.#refusals < REFUSALS_MAX || slots.isUnderconnected || slots.shape === 'complete'
   }
 
-  #fill(slot: Slot, leaving?: Neighbour): boolean {
+  /**
+   * Holds a link to a candidate, who replaces `leaving` if given. Returns false if there is none
+   * yet.
+   */
+  #tryFill(slot: Slot, leaving?: Neighbour): boolean {
     if (!this.#candidates.isNear(slot)) {
       this.#joinTemporary()
       if (this.#awaitsRoster) {
@@ -470,7 +440,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) {
+    const isLinkedToEveryone = this.#slots.taken.size + 1 >= (this.#size ?? 0)
+    if (this.#slots.shape === 'complete' && isLinkedToEveryone) {
       return
     }
 
@@ -481,9 +452,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
+  /** True if we have asked to join the second group, and its roster may still arrive. */
   get #awaitsRoster(): boolean {
     const { temporary, isEdgeOffline } = this.#candidates
-    return temporary === undefined && !isEdgeOffline && this.#nowMs < (this.#rosterDeadlineMs ?? 0)
+    const isBeforeDeadline = this.#nowMs < (this.#rosterDeadlineMs ?? 0)
+    return temporary === undefined && !isEdgeOffline && isBeforeDeadline
   }
 
   /**
@@ -537,7 +510,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     if (!this.#candidates.isEdgeOffline) {
-      this.#updatePlacement()
+      this.#effects.push(...this.#placement.update())
     }
 
     if (this.#nowMs >= this.#optimiseAtMs) {
@@ -549,6 +522,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
+    // Mark one old random link of our own choice. `#fillSlots` then looks for its replacement.
     this.#rotateAtMs = this.#nowMs + ROTATE_MS
     this.#rotating = this.#slots.joined.find(
       ({ slot, isChosen, sinceMs }) =>
@@ -556,51 +530,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     )
   }
 
-  /**
-   * Refines this peer's coordinate, decides whether it is a hub, and publishes its placement if
-   * that has changed noticeably.
-   */
-  #updatePlacement(): void {
-    const { settings, random } = this.#config
-    const { self, joined, cluster } = this.#slots
-    const before = self.placement
-
-    if (settings.clusters === 'off') {
-      if (before !== undefined) {
-        this.#effects.push({ kind: 'place', placement: undefined })
-      }
-
-      return
-    }
-
-    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
-      roundTripMs === undefined
-        ? []
-        : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
-    )
-
-    if (samples.length === 0) {
-      return
-    }
-
-    const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
-    this.#coordinate = coordinate
-
-    for (const peer of this.neighbours) {
-      this.#send(peer, { kind: 'coordinate', coordinate })
-    }
-
-    const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
-    const loadPercent = isHub ? this.#slots.loadPercent : 0
-    const hasMoved = before === undefined || movedMs(before.coordinate, coordinate) >= REPUBLISH_MS
-    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) {
-      return
-    }
-
-    const placement = { coordinate: hasMoved ? coordinate : before.coordinate, isHub, loadPercent }
-    this.#effects.push({ kind: 'place', placement })
-  }
-
+  /** Prunes the neighbours that exceed a limit, and looks for a closer one. */
   #optimise(): void {
     const slots = this.#slots
 
@@ -662,7 +592,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   // ---- effects ----------------------------------------------------------------------------------
 
   #hold(candidate: Candidate, slot: Slot, { isChosen }: { isChosen: boolean }): Neighbour {
-    const neighbour = new Neighbour(candidate, slot, isChosen, this.#nowMs)
+    const neighbour = new Neighbour(candidate, slot, { isChosen }, this.#nowMs)
     const { peer } = candidate.member
     this.#slots.taken.set(peer, neighbour)
     this.#effects.push({ kind: 'hold', peer, through: candidate.through })
@@ -670,11 +600,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return neighbour
   }
 
-  #drop(
-    { member: { peer }, state }: Neighbour,
-    then: 'retry' | 'avoid',
-    { sendsPrune = true } = {},
-  ): void {
+  /** Frees a slot. With `retry` the peer gets the usual backoff, and with `avoid` a long one. */
+  #drop(neighbour: Neighbour, then: 'retry' | 'avoid', { sendsPrune = true } = {}): void {
+    const { peer } = neighbour.member
+    const { state } = neighbour
     this.#slots.taken.delete(peer)
     this.#candidates.introductions.delete(peer)
 
@@ -684,6 +613,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       this.#candidates.backoff.failed(peer, this.#nowMs)
     }
 
+    // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.
     if (sendsPrune && state !== 'connecting') {
       this.#send(peer, { kind: 'prune' })
     }

@@ -22,9 +22,11 @@ export interface Candidate {
 export class Neighbour {
   member: OverlayMember
   readonly role: Role
+  /** The purpose of the link: low latency, random connectivity, or reaching a supernode. */
   readonly slot: Slot
   /** True if we initiated the link, and false if the peer did. */
   readonly isChosen: boolean
+  /** The state is `grafting` while we wait for the answer to our request to become neighbours. */
   state: 'connecting' | 'grafting' | 'joined' = 'connecting'
   /** When the current state began. */
   sinceMs: number
@@ -36,13 +38,19 @@ export class Neighbour {
    * our `graft`.
    */
   replaces: string | undefined
+  /** The number of messages with a wrong signature that the neighbour has forwarded. */
   forged = 0
   /** Set while the neighbour delivers too few of the messages that it advertises. */
   failingSinceMs: number | undefined
   #advertised = 0
   #delivered = 0
 
-  constructor({ member, role }: Candidate, slot: Slot, isChosen: boolean, nowMs: number) {
+  constructor(
+    { member, role }: Candidate,
+    slot: Slot,
+    { isChosen }: { isChosen: boolean },
+    nowMs: number,
+  ) {
     this.member = member
     this.role = role
     this.slot = slot
@@ -83,6 +91,7 @@ export class Neighbour {
   }
 }
 
+/** Returns a score from 0 to 100. Nearby, long-lived and reliable peers score highest. */
 export function computeScore(roundTripMs: number, ageMs: number, deliveryRatio: number): number {
   return (
     ROUND_TRIP_POINTS * (1 - Math.min(1, roundTripMs / SCORE_ROUND_TRIP_MS)) +

@@ -1,11 +1,15 @@
 // Tracks the neighbour slots of one peer in an overlay. It decides which slots are empty, who may
 // fill them, and who is pruned first.
+//
+// A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *relay peer*
+// forwards messages for others, and a *light peer* does not. A neighbour is *chosen* if we asked
+// for the link, rather than the peer. In a `complete` overlay everyone links to everyone, so only
+// the total is limited.
 
-import { MINUTE_MS } from '../../core/base/units.ts'
-import { parseEndpointKey } from '../frames.ts'
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
-import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
+import type { Cluster } from './clusters.ts'
+import { Group } from './group.ts'
 import { lowest, type Neighbour } from './neighbour.ts'
 import type { OverlayMember, Role, Shape, Slot } from './types.ts'
 
@@ -27,95 +31,6 @@ export const CHOSEN_LINKS = 2
  */
 export const PER_NETWORK_MAX = 2
 export const SUPER_DEGREE_MAX = 20
-/**
- * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by
- * join time. The oldest become supernodes, and the next oldest become hubs.
- */
-const SUPER_FRACTION = 0.1
-const HUB_FRACTION = 0.2
-/**
- * A large overlay becomes a star if this fraction of a group is reachable and has been a member for
- * `STABLE_AGE_MS`.
- */
-const STABLE_FRACTION = 0.05
-const STABLE_AGE_MS = 10 * MINUTE_MS
-
-/**
- * Machines that share a roster also share its `Group`, which saves most of the sorting in large
- * simulations.
- */
-const groups = new WeakMap<readonly OverlayMember[], Group>()
-
-/** Derives the roles, number of networks and stability of a group from its roster. */
-export class Group {
-  readonly members: readonly OverlayMember[]
-  readonly networks: number
-  /** The members that can become supernodes or hubs, oldest first. */
-  readonly #eligible: readonly OverlayMember[]
-  #ranking:
-    | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
-    | undefined
-  #clustering: { readonly key: string; readonly clusters: ReadonlyMap<string, Cluster> } | undefined
-
-  private constructor(members: readonly OverlayMember[]) {
-    this.members = members
-    this.networks = new Set(members.map(({ network }) => network)).size
-    this.#eligible = members
-      .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
-      .sort(byJoinTime)
-  }
-
-  static of(members: readonly OverlayMember[]): Group {
-    const group = groups.get(members) ?? new Group(members)
-    groups.set(members, group)
-    return group
-  }
-
-  roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
-    const rank = this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY
-    const fraction = rank / this.members.length
-    if (fraction < SUPER_FRACTION) {
-      return 'super'
-    }
-
-    return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
-  }
-
-  /**
-   * Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so
-   * they are not eligible as hubs.
-   */
-  clusters(settings: ConnectionSettings, isStar: boolean): ReadonlyMap<string, Cluster> {
-    const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
-    const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
-    if (this.#clustering?.key !== key) {
-      const ranked = [...this.#ranks(supernodes).keys()].filter(
-        (peer) => !isStar || this.roleOf(peer, settings) !== 'super',
-      )
-      this.#clustering = { key, clusters: findClusters(this.members, ranked, settings) }
-    }
-
-    return this.#clustering.clusters
-  }
-
-  isStable(nowMs: number): boolean {
-    const requiredCount = Math.max(1, Math.ceil(this.members.length * STABLE_FRACTION))
-    const youngest = this.#eligible[requiredCount - 1]
-    return youngest !== undefined && nowMs - youngest.joinedAtMs >= STABLE_AGE_MS
-  }
-
-  #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
-    if (this.#ranking?.supernodes !== supernodes) {
-      const listed = new Set(supernodes)
-      const order = ({ peer }: OverlayMember) => (listed.has(parseEndpointKey(peer).id) ? 0 : 1)
-      const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
-      this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
-    }
-
-    return this.#ranking.ranks
-  }
-}
-
 const NO_MEMBERS: readonly OverlayMember[] = []
 
 export class Slots {
@@ -139,6 +54,9 @@ export class Slots {
     return this.roleIn(this.home, this.self.peer)
   }
 
+  /**
+   * Returns a peer's role. Only a star has supernodes, and latency clusters choose their own hubs.
+   */
   roleIn(group: Group, peer: string): Role {
     const role = this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
     if (this.clusters === undefined || role === 'super') {
@@ -160,11 +78,12 @@ export class Slots {
     const served = this.count(
       ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
     )
-    const free = this.#capacity - this.count(({ member }) => member.isRelayPeer)
+    const free = this.#relayPeersMax - this.count(({ member }) => member.isRelayPeer)
 
     return free > 0 ? Math.round((100 * served) / (served + free)) : 100
   }
 
+  /** The neighbours that have been accepted on both sides. */
   get joined(): Neighbour[] {
     return [...this.taken.values()].filter(({ state }) => state === 'joined')
   }
@@ -180,6 +99,7 @@ export class Slots {
     return count
   }
 
+  /** True if we have fewer forwarding neighbours than our minimum. */
   get isUnderconnected(): boolean {
     const { degreeLow, linksMin, serverLinksMin } = this.#settings
     const browserMin = this.self.isRelayPeer ? degreeLow : linksMin
@@ -188,11 +108,13 @@ export class Slots {
     return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < min
   }
 
+  // ---- filling and freeing slots ----------------------------------------------------------------
+
   /** Returns true if the peer should make another link of this kind. */
   lacks(slot: Slot): boolean {
     const { superLinks } = this.#settings
     if (this.shape === 'complete') {
-      return slot === 'random' && this.taken.size < this.#capacity
+      return slot === 'random' && this.taken.size < this.#relayPeersMax
     }
 
     const chosen = this.count((other) => other.slot === slot && other.isChosen)
@@ -216,9 +138,10 @@ export class Slots {
       return false
     }
 
-    const half =
+    // The target is split between near and random links. Random ones get the odd slot.
+    const target =
       slot === 'near' ? Math.floor(this.#targetDegree / 2) : Math.ceil(this.#targetDegree / 2)
-    return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
+    return this.count((other) => other.slot === slot && other.member.isRelayPeer) < target
   }
 
   /**
@@ -234,10 +157,16 @@ export class Slots {
       return false
     }
 
-    const same = this.count((other) => other !== leaving && other.member.network === member.network)
-    return same < this.#perNetworkMax
+    const inSameNetwork = this.count(
+      (other) => other !== leaving && other.member.network === member.network,
+    )
+    return inSameNetwork < this.#perNetworkMax
   }
 
+  /**
+   * Returns true if we should accept a peer that asks for a slot. An underconnected peer is
+   * accepted even if our near and random slots are full.
+   */
   admits(member: OverlayMember, slot: Slot, isUnderconnected: boolean): boolean {
     if (!this.fits(member) || !this.#hasCapacity(member)) {
       return false
@@ -260,6 +189,8 @@ export class Slots {
     }
 
     const { joined } = this
+
+    // Each limit is checked in turn: per network, in total, on relay peers, and on the mesh.
     const misfits = joined.filter((neighbour) => !this.fits(neighbour.member, neighbour))
     if (misfits.length > 0) {
       return this.leastUseful(misfits, nowMs)
@@ -270,7 +201,7 @@ export class Slots {
     }
 
     const relayPeers = joined.filter(({ member }) => member.isRelayPeer)
-    if (relayPeers.length > this.#capacity) {
+    if (relayPeers.length > this.#relayPeersMax) {
       return this.leastUseful(relayPeers, nowMs)
     }
 
@@ -292,17 +223,19 @@ export class Slots {
    */
   #hasCapacity({ isRelayPeer }: Pick<OverlayMember, 'isRelayPeer'>): boolean {
     if (this.shape === 'complete') {
-      return this.taken.size < this.#capacity
+      return this.taken.size < this.#relayPeersMax
     }
 
-    const quota = isRelayPeer ? this.#capacity : this.#neighboursMax - DEGREE_MAX
+    const quota = isRelayPeer ? this.#relayPeersMax : this.#neighboursMax - DEGREE_MAX
     const used = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
     return used < quota && this.taken.size < this.#neighboursMax
   }
 
+  // ---- limits -----------------------------------------------------------------------------------
+
   /** Maximum number of neighbours of any kind. */
   get #neighboursMax(): number {
-    return Math.max(this.#capacity, DEGREE_MAX + LIGHT_LINKS_MAX)
+    return Math.max(this.#relayPeersMax, DEGREE_MAX + LIGHT_LINKS_MAX)
   }
 
   /** The number of near and random neighbours that this peer aims for. */
@@ -318,14 +251,14 @@ export class Slots {
   get #meshLinksMax(): number {
     const { degreeHigh } = this.#settings
     if (this.self.isServer) {
-      return this.#capacity
+      return this.#relayPeersMax
     }
 
     return this.role === 'hub' ? DEGREE_MAX : degreeHigh
   }
 
   /** Maximum number of relay peers, in all slots together. */
-  get #capacity(): number {
+  get #relayPeersMax(): number {
     const { serverLinksMax } = this.#settings
     if (this.self.isServer) {
       return serverLinksMax
@@ -348,4 +281,5 @@ export class Slots {
   }
 }
 
+/** The mesh consists of the relay peers in near and random slots. */
 const isInMesh = ({ slot, member }: Neighbour) => slot !== 'super' && member.isRelayPeer

@@ -1,13 +1,25 @@
 // The configuration, inputs and effects of the topology machine.
+//
+// That machine chooses a peer's neighbours in an overlay. Candidates come from *groups*, which are
+// hidden rooms: the peer's home group, and a second one that it joins temporarily.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Placement, TopologyMessage } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
+/**
+ * In a `complete` overlay everyone links to everyone, and in a `regular` one to a few near and
+ * random peers. A large overlay is a `star` around supernodes if it has enough stable peers, and
+ * otherwise `random`.
+ */
 export type Shape = 'complete' | 'regular' | 'star' | 'random'
+/**
+ * A supernode serves the whole overlay, a hub serves the peers near it, and the rest are leaves.
+ */
 export type Role = 'super' | 'hub' | 'leaf'
 /** The purpose of a link: low latency, random connectivity, or reaching a supernode. */
 export type Slot = 'near' | 'random' | 'super'
+/** What a neighbour did with a message: sent it on request, failed to, or sent a forged one. */
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 /**
@@ -45,6 +57,7 @@ export type TopologyInput =
    * knows the size.
    */
   | { readonly kind: 'size'; readonly size: number }
+  /** Our own entry in the roster of the home group. */
   | { readonly kind: 'self'; readonly member: OverlayMember }
   /**
    * A group's roster, which may include this peer. The machine keeps a reference to the array, so
@@ -55,6 +68,7 @@ export type TopologyInput =
       readonly group: 'home' | 'temporary'
       readonly members: readonly OverlayMember[]
     }
+  /** A link that we hold has opened or failed. */
   | {
       readonly kind: 'link'
       readonly peer: string
@@ -72,7 +86,9 @@ export type TopologyInput =
       readonly member?: OverlayMember | undefined
       readonly through?: string | undefined
     }
+  /** A report that affects a neighbour's score. */
   | { readonly kind: 'conduct'; readonly peer: string; readonly conduct: Conduct }
+  /** The edge has become unreachable, or reachable again. */
   | { readonly kind: 'edge'; readonly isOffline: boolean }
   | { readonly kind: 'wake' }
 
@@ -84,6 +100,7 @@ export type TopologyEffect =
   | { readonly kind: 'hold'; readonly peer: string; readonly through?: string | undefined }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
+  /** The peer has become a neighbour, or has stopped being one. */
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Publish this placement in the home group's roster. */
   | { readonly kind: 'place'; readonly placement: Placement | undefined }

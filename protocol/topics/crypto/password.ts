@@ -22,12 +22,16 @@ export interface TopicCipher {
   open(header: Uint8Array, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
+/** The cipher of a topic without a password, which leaves bodies as they are. */
 export const PUBLIC: TopicCipher = {
   tag: '',
   seal: async (_, body) => body,
   open: async (_, body) => body,
 }
 
+/**
+ * Stretches the password, salted with the topic's name, and derives the tag and the key from it.
+ */
 export async function topicCipher(
   subtle: Subtle,
   { hash, aead }: Pick<Suite, 'hash' | 'aead'>,

@@ -1,5 +1,9 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
+//
+// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
+// *session* is that key's id. It contains the *preimage* of the peer id, which shows that an
+// Ed25519 key belongs to that peer. message.ts has the layout.
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -65,11 +69,11 @@ export async function relayKeys(
     edgeKey: await nativeEd25519(subtle).signingKey(seed),
 
     async groupsOf(peer, count) {
-      const draw = new Reader(await derive('draw', peer))
-      const home = draw.u32() % count
+      const randomness = new Reader(await derive('draw', peer))
+      const home = randomness.u32() % count
 
       // The temporary group is any other group, if there is one.
-      const offset = count === 1 ? 0 : 1 + (draw.u32() % (count - 1))
+      const offset = count === 1 ? 0 : 1 + (randomness.u32() % (count - 1))
       const temporary = (home + offset) % count
 
       return { home: await groupName(home), temporary: await groupName(temporary) }
@@ -78,6 +82,7 @@ export async function relayKeys(
 }
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
+/** Where the user's JSON begins in an endorsed key, after the edge's signature. */
 const USER_AT = PUBLISHER_KEY_BYTES + SIZES.compactSignature
 
 export interface SigningSession {
@@ -146,6 +151,7 @@ export class TopicSignatures {
     return verifier !== undefined
   }
 
+  /** Resolves to true if the message was signed by this key's peer, in this session. */
   async isMessageOf(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
     const verifier = await this.#getVerifier(publisherKey)
     const covered = this.#signedBytes(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
@@ -170,6 +176,7 @@ export class TopicSignatures {
     return parsePublisherKey(concat([unendorsed, signature, user]))
   }
 
+  /** Resolves to true if the edge with this public key has endorsed the publisher key. */
   isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
     const { bytes } = publisherKey
     const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_AT)
@@ -191,6 +198,7 @@ export class TopicSignatures {
     return digest.subarray(0, SESSION_ID_BYTES)
   }
 
+  /** Resolves to undefined if the preimage does not belong to the peer that the key names. */
   async #getVerifier(publisherKey: PublisherKey): Promise<CompactVerifier | undefined> {
     const known = this.#verifiers.get(publisherKey)
     if (known !== undefined) {

@@ -22,6 +22,7 @@ export class Confirmations {
     this.#ports = ports
   }
 
+  /** Starts to collect confirmations for a message. The neighbours are asked at the next `wake`. */
   collect(id: string, needed: number, nowMs: number): void {
     this.pending.set(id, { needed, peers: new Set() })
     this.wakeAtMs = Math.min(this.wakeAtMs, nowMs)
@@ -44,6 +45,7 @@ export class Confirmations {
     this.#ports.emit({ kind: 'confirmed', id, count })
   }
 
+  /** Asks each neighbour about the messages that it has not confirmed, once per `wantMs`. */
   wake(nowMs: number): void {
     if (nowMs < this.wakeAtMs) {
       return

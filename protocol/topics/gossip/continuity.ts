@@ -44,7 +44,8 @@ const TIMESTAMP_LEAD_MS = 1_000
 
 export class Continuity {
   readonly #emit: Emit
-  #relay: 'lost' | 'replaying' | 'live' = 'lost'
+  #relayState: 'lost' | 'replaying' | 'live' = 'lost'
+  /** When the relay last finished a replay, or welcomed us for the first time. */
   #liveAtMs = NEVER
   /**
    * The edge time from which we expect every message. Earlier messages predate the subscription, or
@@ -60,12 +61,13 @@ export class Continuity {
    */
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
-  #hasMoved = false
+  #hasSwitchedEdge = false
   /**
    * The ids of messages that we know to be missing, oldest first, each with the time at which we
    * noticed the gap.
    */
   readonly #missing = new Map<string, number>()
+  /** When the next `missed` event is due, and when the last one was emitted. */
   #reportAtMs = NEVER
   #reportedAtMs = -NEVER
 
@@ -75,7 +77,7 @@ export class Continuity {
 
   /** True while the relay's socket is open and its replay has ended. */
   get isLive(): boolean {
-    return this.#relay === 'live'
+    return this.#relayState === 'live'
   }
 
   get wakeAtMs(): number {
@@ -90,20 +92,25 @@ export class Continuity {
     return Math.min(this.#reportAtMs, repairedByMs, noticedAtMs + REPLAY_MS)
   }
 
-  /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
+  /**
+   * Called when the relay has accepted our socket. After a reconnect, this requests a replay.
+   * `stepMs` is how far this welcome has moved our estimate of the edge's clock.
+   */
   welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
     this.#welcomedAtMs = edgeMs
 
-    if (this.#expectedSinceMs === NEVER) {
+    // On the first welcome, there is nothing to replay.
+    const isFirstWelcome = this.#expectedSinceMs === NEVER
+    if (isFirstWelcome) {
       this.#expectedSinceMs = edgeMs
-      this.#hasMoved = false
+      this.#hasSwitchedEdge = false
       return this.replayed(nowMs)
     }
 
     // If our clock has jumped ahead, the last ping may have been timestamped in the future.
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
-    this.#relay = 'replaying'
+    this.#relayState = 'replaying'
 
     // The margin allows for reconnecting to a different relay object, which may have received a
     // message earlier than the previous object did.
@@ -111,15 +118,16 @@ export class Continuity {
     const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, replayFromMs))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
-    if (this.#hasMoved) {
+    if (this.#hasSwitchedEdge) {
       this.lost(nowMs)
     }
 
-    this.#hasMoved = false
+    this.#hasSwitchedEdge = false
   }
 
+  /** Called when the replay has ended, so we have everything up to the latest welcome. */
   replayed(nowMs: number): void {
-    this.#relay = 'live'
+    this.#relayState = 'live'
     this.#liveAtMs = nowMs
     this.#relayedUpToMs = this.#welcomedAtMs
   }
@@ -129,7 +137,7 @@ export class Continuity {
    * relay to replay it.
    */
   interrupted(): void {
-    this.#relay = 'lost'
+    this.#relayState = 'lost'
   }
 
   /**
@@ -137,7 +145,7 @@ export class Continuity {
    * relay delivered.
    */
   moved(): void {
-    this.#hasMoved = true
+    this.#hasSwitchedEdge = true
   }
 
   /** Records that the relay delivered a message that was sent at `edgeMs`. */
@@ -179,7 +187,9 @@ export class Continuity {
 
   /** Schedules a `missed` event, no sooner than `MISSED_EVERY_MS` after the previous one. */
   lost(nowMs: number): void {
-    if (this.#relay === 'replaying') {
+    // This report covers the whole outage, so a later replay need not reach back before this
+    // welcome.
+    if (this.#relayState === 'replaying') {
       this.#expectedSinceMs = this.#welcomedAtMs
     }
 

@@ -2,6 +2,11 @@
 // announce the ids of their messages to each other, so that they can fetch whatever the relay
 // failed to deliver.
 //
+// The *relay* is the Durable Object that distributes the topic, and *neighbours* are the
+// subscribers to which we have direct links. A message is verified with its publisher's key, which
+// travels separately. The host does the cryptography: we emit `check`, and it answers with
+// `checked`.
+//
 // 1. A message is delivered at most once, after the host has verified it. The first copy wins.
 // 2. Only verified messages are announced or forwarded.
 // 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages.
@@ -22,19 +27,16 @@ import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
-import {
-  messageSession,
-  messageTimeMs,
-  type PublisherKey,
-  readOriginalId,
-  readPreviousId,
-  type TopicMessage,
-} from '../message.ts'
+import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
-import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS, type GossipSettings } from './limits.ts'
+import { EdgeClock } from './edge-clock.ts'
+import { Forwarder } from './forwarder.ts'
+import type { GossipSettings } from './limits.ts'
 import { Outbox } from './outbox.ts'
+import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
+import { References } from './references.ts'
 import { MessageStore } from './store.ts'
 import { type Check, type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
@@ -57,19 +59,12 @@ const CATCH_UP_COST = MESH_RATE.burst / 10
  */
 const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
 /**
- * A probe tests our neighbours by requesting a message that we already have. It uses a message of
- * at most `bytesMax` bytes, and waits `afterMs` so that the neighbours have received it too.
- */
-const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
-
-/**
  * How many ids of invalid messages are remembered. At the highest publishing rate, this covers the
  * default timeout of `send`.
  */
 const INVALID_IDS_MAX = 4_096
-/** How many of the messages that were dated again are remembered by their original id. */
-const REDATED_IDS_MAX = 4_096
 
+type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'unrelayed' }>
 type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'bodies' }>
 
 export interface GossipOptions {
@@ -77,56 +72,41 @@ export interface GossipOptions {
   readonly random: Random
 }
 
-/**
- * We correct our estimate of the edge's clock only if the time in a welcome differs from it by more
- * than this. Smaller differences are attributed to network delay.
- */
-const CLOCK_STEP_MS = 1_000
-
 export class Gossip implements Machine<GossipInput, GossipEffect> {
   /**
    * True while we ask our neighbours to push full messages, instead of only announcing their ids.
    */
   wantsBodies = false
   readonly #settings: GossipSettings
-  readonly #random: Random
+  readonly #clock = new EdgeClock()
   readonly #neighbours = new Map<string, Neighbour>()
   readonly #store: MessageStore
+  /** Limits the messages whose first copy arrives from a neighbour. */
   readonly #meshRate = new FairRate(MESH_RATE)
   readonly #publisherKeys: PublisherKeys
   readonly #wants: Wants
   readonly #outbox: Outbox
   readonly #continuity: Continuity
   readonly #confirmations: Confirmations
+  readonly #forwarder: Forwarder
+  readonly #prober: Prober
+  readonly #references: References
   /** Messages that were seen but not delivered, and must therefore not be confirmed. */
   readonly #invalidIds = new BoundedMap<string, true>(INVALID_IDS_MAX)
-  /**
-   * The original ids of messages that arrived with a new date. Each entry includes the publisher,
-   * who could otherwise suppress the messages of others.
-   */
-  readonly #redatedIds = new BoundedMap<string, true>(REDATED_IDS_MAX)
   /** The key with which the edge endorses publishers, as of the latest welcome. */
   #edgeKey: Uint8Array = NO_BYTES
   /**
    * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it
    * too. The entries are ordered by deadline.
    */
-  readonly #gaps = new Map<string, number>()
+  readonly #relayDeadlines = new Map<string, number>()
   /**
-   * The message ids to announce in the next heartbeat, each with the neighbours that already have
-   * the message.
+   * When the relay will have worked for `stableMs`, so that we can stop asking for full messages.
    */
-  #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
-  #heartbeatAtMs = NEVER
-  #probe: { readonly id: string; readonly atMs: number } | undefined
-  #nextProbeAtMs = NEVER
   #stableAtMs = NEVER
+  /** False on a device that does not forward messages for others, such as a phone. */
   #isRelayPeer = true
-  /** The edge's clock minus ours. */
-  #offsetMs = 0
-  /** The edge's time at the first welcome and at the latest one. */
-  #subscribedAtMs = NEVER
-  #connectedAtMs = NEVER
+  /** The token bucket for `SUBMIT_RATE`. */
   #submitPaidUntilMs = FULL
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect): void => {
@@ -135,15 +115,26 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   constructor({ settings, random }: GossipOptions) {
     this.#settings = settings
-    this.#random = random
     this.#store = new MessageStore(settings.cacheBytesMax)
     this.#wants = new Wants(settings, this.#emit)
     this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
-    this.#confirmations = new Confirmations({
+
+    const shared = {
       settings,
+      random,
       neighbours: this.#neighbours,
+      store: this.#store,
       emit: this.#emit,
+    }
+    this.#confirmations = new Confirmations(shared)
+    this.#forwarder = new Forwarder(shared)
+    this.#prober = new Prober({ ...shared, wants: this.#wants })
+    this.#references = new References({
+      clock: this.#clock,
+      store: this.#store,
+      publisherKeys: this.#publisherKeys,
+      continuity: this.#continuity,
     })
 
     this.#outbox = new Outbox({
@@ -152,17 +143,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       emit: this.#emit,
       publisherKeyOf: (session) => this.#publisherKeys.get(session),
       edgeTime: (nowMs) => this.edgeTime(nowMs),
-      share: (message, as) => this.#shareOwn(message, as),
+      share: (message, as) => this.#forwarder.shareOwn(message, as),
     })
   }
 
   get wakeAtMs(): number | undefined {
-    const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
+    const [gapAtMs = NEVER] = this.#relayDeadlines.values()
     const atMs = Math.min(
       gapAtMs,
-      this.#heartbeatAtMs,
+      this.#forwarder.wakeAtMs,
       this.#stableAtMs,
-      this.#probe?.atMs ?? NEVER,
+      this.#prober.wakeAtMs,
       this.#wants.wakeAtMs,
       this.#outbox.wakeAtMs,
       this.#continuity.wakeAtMs,
@@ -177,7 +168,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * of their devices' clocks.
    */
   edgeTime(nowMs: number): number {
-    return nowMs + this.#offsetMs
+    return this.#clock.toEdgeTime(nowMs)
   }
 
   /** Returns true if the host can skip verifying further copies of this message. */
@@ -257,13 +248,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  // ---- frames from the relay
+  // ---- frames from the relay --------------------------------------------------------------------
 
   #onRelayFrame(frame: TopicFrame, nowMs: number): void {
     switch (frame.kind) {
       case 'message':
         return this.#onRelayedMessage(frame.message, nowMs)
       case 'have':
+        // The relay already had these messages of ours, which we sent again.
         for (const id of frame.ids) {
           this.#outbox.confirmed(id, nowMs)
         }
@@ -287,21 +279,28 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
+  /**
+   * Has a message from the relay verified, unless it is a duplicate or its timestamp is
+   * implausible.
+   */
   #onRelayedMessage(message: TopicMessage, nowMs: number): void {
     const { id, session, isReliable } = message
     const edgeMs = this.edgeTime(nowMs)
-    const isTimely = this.#isTimely(id, nowMs)
-    this.#gaps.delete(id)
+    const isTimely = this.#clock.isTimely(id, nowMs)
+    this.#relayDeadlines.delete(id)
 
     if (isTimely) {
       this.#continuity.relayed(Math.min(messageTimeMs(id, edgeMs), edgeMs))
     }
 
+    // We have seen the message. If it is our own, this copy is the relay's acknowledgement.
     if (this.#store.has(id)) {
       return this.#outbox.confirmed(id, nowMs)
     }
 
-    if (isReliable && (!isTimely || this.#publisherKeys.get(session) === undefined)) {
+    // A message that we cannot verify now counts as missing until a copy has been verified.
+    const canVerifyNow = isTimely && this.#publisherKeys.get(session) !== undefined
+    if (isReliable && !canVerifyNow) {
       this.#continuity.expect(id, nowMs)
     }
 
@@ -330,25 +329,21 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #onWelcome(edgeMs: number, nowMs: number): void {
-    const isFirst = this.#subscribedAtMs === NEVER
-    const errorMs = edgeMs - this.edgeTime(nowMs)
-    const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
-    this.#offsetMs += stepMs
+    const isFirst = !this.#clock.hasBeenSet
+    const stepMs = this.#clock.synchronize(edgeMs, nowMs)
 
     if (isFirst) {
-      this.#subscribedAtMs = edgeMs
-      this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
+      this.#prober.start(nowMs)
     } else {
       this.#stableAtMs = nowMs + this.#settings.stableMs
     }
 
-    this.#connectedAtMs = edgeMs
     this.#continuity.welcomed(edgeMs, stepMs, nowMs)
     this.#publisherKeys.repeatRelayRequests()
     this.#outbox.connected()
   }
 
-  // ---- frames from neighbours
+  // ---- frames from neighbours -------------------------------------------------------------------
 
   #onNeighbourFrame(from: string, frame: TopicFrame, nowMs: number): void {
     const neighbour = this.#neighbours.get(from)
@@ -359,16 +354,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     switch (frame.kind) {
       case 'message':
       case 'unrelayed':
-        return this.#onPushedMessage(
-          from,
-          neighbour,
-          frame.message,
-          frame.kind === 'unrelayed',
-          nowMs,
-        )
+        return this.#onPushedMessage(from, neighbour, frame, nowMs)
 
       case 'have':
-        if (this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) {
+        if (this.#tryCharge(neighbour, frame.ids.length * ID_COST, nowMs)) {
           this.#onAnnouncedIds(from, frame.ids, nowMs)
         }
         return
@@ -383,14 +372,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
 
       case 'want':
-        return this.#serve(from, neighbour, frame.ids, nowMs)
+        return this.#sendRequested(from, neighbour, frame.ids, nowMs)
 
       case 'publisherKey':
         return this.#onPublisherKey(from, neighbour, frame.publisherKey, nowMs)
 
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)
-        if (publisherKey && this.#charge(neighbour, costOf(publisherKey), nowMs)) {
+        if (publisherKey && this.#tryCharge(neighbour, costOf(publisherKey), nowMs)) {
           this.#send(from, { kind: 'publisherKey', publisherKey })
         }
 
@@ -406,13 +395,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
+  /** Tells a publisher which of its messages we have. The request also announces them. */
   #onConfirmRequest(
     from: string,
     neighbour: Neighbour,
     ids: readonly string[],
     nowMs: number,
   ): void {
-    if (!this.#charge(neighbour, ids.length * ID_COST, nowMs)) {
+    if (!this.#tryCharge(neighbour, ids.length * ID_COST, nowMs)) {
       return
     }
 
@@ -435,7 +425,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       // A late key still counts if this neighbour's message is waiting for it, because during an
       // outage there may be no other source.
       const isAwaited = this.#publisherKeys.isAwaited(publisherKey.session, from)
-      if (!isAwaited || !this.#charge(neighbour, costOf(publisherKey), nowMs)) {
+      if (!isAwaited || !this.#tryCharge(neighbour, costOf(publisherKey), nowMs)) {
         return
       }
     }
@@ -450,7 +440,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     neighbour.wantsBodies = frame.wantsBodies
     neighbour.isRelayPeer = frame.isRelayPeer
 
-    if (!isNew || !this.#charge(neighbour, CATCH_UP_COST, nowMs)) {
+    if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
       return
     }
 
@@ -460,7 +450,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
-  #charge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
+  #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
     const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
     if (paid.ok) {
       neighbour.paidUntilMs = paid.paidUntilMs
@@ -471,11 +461,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return paid.ok
   }
 
+  /** Handles a whole message from a neighbour, whether or not we requested it. */
   #onPushedMessage(
     from: string,
     neighbour: Neighbour,
-    message: TopicMessage,
-    isUnrelayed: boolean,
+    { kind, message }: MessageFrame,
     nowMs: number,
   ): void {
     const { id } = message
@@ -489,35 +479,39 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
     this.#wants.answered(id, from)
 
-    if (!this.#charge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) {
+    if (!this.#tryCharge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) {
       return
     }
 
     if (this.#store.has(id)) {
       this.#outbox.seenByNeighbour(id)
-    } else if (!this.#isTimely(id, nowMs)) {
+    } else if (!this.#clock.isTimely(id, nowMs)) {
       this.#emit({ kind: 'drop', reason: 'stale' })
-    } else if (this.#isSinceSubscription(id, nowMs)) {
-      this.#publisherKeys.check({ from, message, isUnrelayed }, nowMs)
+    } else if (this.#clock.isSinceSubscription(id, nowMs)) {
+      this.#publisherKeys.check({ from, message, isUnrelayed: kind === 'unrelayed' }, nowMs)
     }
   }
 
+  /**
+   * Plans to request the messages that we lack. A working relay gets `wantMs` to deliver them
+   * first.
+   */
   #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
     const requestAtMs = this.wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
       if (this.#store.has(id)) {
         this.#outbox.seenByNeighbour(id)
-      } else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs)) {
+      } else if (this.#clock.isTimely(id, nowMs) && this.#clock.isSinceSubscription(id, nowMs)) {
         this.#wants.announced(id, from, requestAtMs)
       }
     }
   }
 
-  #serve(to: string, neighbour: Neighbour, ids: readonly string[], nowMs: number): void {
+  #sendRequested(to: string, neighbour: Neighbour, ids: readonly string[], nowMs: number): void {
     const frames: TopicFrame[] = []
     for (const id of ids) {
       const message = this.#store.get(id)
-      if (message !== undefined && this.#charge(neighbour, costOf(message), nowMs)) {
+      if (message !== undefined && this.#tryCharge(neighbour, costOf(message), nowMs)) {
         frames.push({ kind: 'message', message })
       }
     }
@@ -525,18 +519,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#send(to, ...frames)
   }
 
-  #isTimely(id: string, nowMs: number): boolean {
-    const edgeMs = this.edgeTime(nowMs)
-    const ageMs = edgeMs - messageTimeMs(id, edgeMs)
-    return ageMs <= AGE_MAX_MS && ageMs >= -AHEAD_MAX_MS
-  }
+  // ---- verified messages ------------------------------------------------------------------------
 
-  #isSinceSubscription(id: string, nowMs: number): boolean {
-    return messageTimeMs(id, this.edgeTime(nowMs)) >= this.#subscribedAtMs - CLOCK_ERROR_MS
-  }
-
-  // ---- verified messages
-
+  /** Acts on the host's verdict: caches a valid key, or delivers and propagates a valid message. */
   #onChecked(input: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
     const { check, verdict, value } = input
     const { from, publisherKey, message } = check
@@ -549,6 +534,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return
     }
 
+    // A check without a message was for the publisher key itself.
     if (message === undefined) {
       if (verdict === 'valid') {
         this.#publisherKeys.add(publisherKey)
@@ -567,9 +553,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.found(id)
     this.#continuity.found(id)
 
-    const isFirstCopy = this.#trackRedating(publisherKey, message, nowMs)
-    this.#checkPredecessor(publisherKey, message, nowMs)
+    const isFirstCopy = this.#references.trackOriginal(publisherKey, message, nowMs)
+    this.#references.checkPredecessor(publisherKey, message, nowMs)
 
+    // An invalid message was still signed by its publisher, so it counts as seen and leaves no gap.
     if (verdict === 'invalid') {
       this.#invalidIds.set(id, true)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
@@ -579,21 +566,21 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     }
 
-    this.#passOn(check, message, nowMs)
+    this.#propagate(check, message, nowMs)
   }
 
   /** Returns true if a message is new, within its key's lifetime, and within the rate limit. */
   #admit(from: string, publisherKey: PublisherKey, message: TopicMessage, nowMs: number): boolean {
     const { id } = message
     if (from === RELAY) {
-      this.#gaps.delete(id)
+      this.#relayDeadlines.delete(id)
     }
 
     if (this.#store.has(id)) {
       return false
     }
 
-    const keyLifeLeftMs = publisherKey.expiresAtMs - messageTimeMs(id, this.edgeTime(nowMs))
+    const keyLifeLeftMs = publisherKey.expiresAtMs - this.#clock.sentAtMs(id, nowMs)
     if (keyLifeLeftMs < 0 || keyLifeLeftMs > PUBLISHER_KEY_LIFETIME_MS) {
       this.#emit({ kind: 'drop', reason: 'stale' })
       return false
@@ -618,16 +605,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /** Offers a valid message to the relay and the neighbours that may lack it. */
-  #passOn(check: Check, message: TopicMessage, nowMs: number): void {
+  #propagate(check: Check, message: TopicMessage, nowMs: number): void {
     const { from, publisherKey, isUnrelayed = false } = check
     const { id } = message
-    const timeMs = messageTimeMs(id, this.edgeTime(nowMs))
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
 
     // A repair is a message that the relay should have delivered before any neighbour did.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs) {
-      this.#gaps.set(id, nowMs + this.#settings.gapMs)
+    if (isRepair && this.#outbox.isConnected && this.#clock.isSinceConnection(id, nowMs)) {
+      this.#relayDeadlines.set(id, nowMs + this.#settings.gapMs)
     }
 
     if (isUnrelayed && isFromPublisher) {
@@ -635,50 +621,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     if (this.#isRelayPeer) {
-      this.#forward(from, message, isUnrelayed, isRepair, nowMs)
+      this.#forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
     }
 
-    if (nowMs >= this.#nextProbeAtMs) {
-      this.#planProbe(message, nowMs)
-    }
+    this.#prober.consider(message, nowMs)
   }
 
-  /** Returns false if we may already have delivered the message with another date. */
-  #trackRedating({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
-    const originalId = readOriginalId(message)
-    if (this.#redatedIds.has(`${peer} ${originalId ?? message.id}`)) {
-      return false
-    }
-
-    if (originalId === undefined) {
-      return true
-    }
-
-    this.#redatedIds.set(`${peer} ${originalId}`, true)
-
-    if (this.#publisherKeys.get(messageSession(originalId))?.peer === peer) {
-      this.#continuity.found(originalId)
-    }
-
-    if (!this.#store.has(originalId)) {
-      return true
-    }
-
-    // A message may be lost if we say so, but it must never be delivered twice.
-    if (!this.#store.hasCertainly(originalId)) {
-      this.#continuity.lost(nowMs)
-    }
-
-    return false
-  }
-
-  #checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const id = readPreviousId(message)
-    if (id !== undefined && !this.#store.has(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
-      this.#continuity.skipped(id, messageTimeMs(id, this.edgeTime(nowMs)), nowMs)
-    }
-  }
-
+  /**
+   * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
+   */
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
     const cost = costOf(publisherKey) + costOf(message)
     const paid = take(this.#submitPaidUntilMs, rateFor(SUBMIT_RATE, message), cost, nowMs)
@@ -692,64 +643,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   }
 
-  #forward(
-    from: string,
-    message: TopicMessage,
-    isUnrelayed: boolean,
-    isRepair: boolean,
-    nowMs: number,
-  ): void {
-    const skipped = [from]
-    for (const [to, { wantsBodies }] of this.#neighbours) {
-      const needsBody = wantsBodies || isUnrelayed
-      if (to === from || !needsBody) {
-        continue
-      }
-
-      skipped.push(to)
-      this.#send(to, { kind: isUnrelayed ? 'unrelayed' : 'message', message })
-    }
-
-    if (!message.isReliable) {
-      return
-    }
-
-    this.#store.cache(message)
-    this.#unannounced.push({ id: message.id, skipped })
-
-    // If our relay missed the message, our neighbours' relays may have too, so we announce the
-    // message without waiting for the heartbeat.
-    const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
-    if (isRepair || this.#heartbeatAtMs === NEVER) {
-      this.#heartbeatAtMs = nowMs + delayMs
-    }
-  }
-
-  /**
-   * Schedules a probe with this message. Peers that do not forward messages also probe, because
-   * their few neighbours may all be dropping messages. The message is cached so that replies can be
-   * compared with it.
-   */
-  #planProbe(message: TopicMessage, nowMs: number): void {
-    if (!message.isReliable || message.bytes.length > PROBE.bytesMax) {
-      return
-    }
-
-    this.#store.cache(message)
-    this.#probe = { id: message.id, atMs: nowMs + PROBE.afterMs }
-    this.#nextProbeAtMs = nowMs + this.#settings.probeMs
-  }
-
-  #shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
-    const isNew = message.isReliable && this.#store.cache(message)
-    for (const [to, { wantsBodies }] of this.#neighbours) {
-      if (as !== undefined || (isNew && wantsBodies)) {
-        this.#send(to, { kind: as ?? 'message', message })
-      }
-    }
-  }
-
-  // ---- timers
+  // ---- timers -----------------------------------------------------------------------------------
 
   #wake(nowMs: number): void {
     this.#wants.wake(nowMs)
@@ -757,15 +651,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#continuity.wake(nowMs)
     this.#confirmations.wake(nowMs)
 
-    if (nowMs >= this.#heartbeatAtMs) {
-      this.#announce()
-    }
-
-    if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
-      this.#sendProbe(this.#probe.id, nowMs)
-    }
-
-    this.#expireGaps(nowMs)
+    this.#forwarder.wake(nowMs)
+    this.#prober.wake(nowMs)
+    this.#checkRelayDeadlines(nowMs)
 
     if (nowMs >= this.#stableAtMs) {
       this.#stableAtMs = NEVER
@@ -773,25 +661,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  /** Requests a message from each forwarding neighbour that has been linked for long enough. */
-  #sendProbe(id: string, nowMs: number): void {
-    for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours) {
-      if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
-        this.#wants.request(neighbour, [id], nowMs)
-      }
-    }
-
-    this.#probe = undefined
-  }
-
   /** If the relay has failed to deliver a message in time, asks neighbours for full messages. */
-  #expireGaps(nowMs: number): void {
-    for (const [id, atMs] of this.#gaps) {
+  #checkRelayDeadlines(nowMs: number): void {
+    for (const [id, atMs] of this.#relayDeadlines) {
       if (atMs > nowMs) {
         break
       }
 
-      this.#gaps.delete(id)
+      this.#relayDeadlines.delete(id)
 
       if (this.#outbox.isConnected) {
         this.#stableAtMs = nowMs + this.#settings.stableMs
@@ -801,25 +678,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #announce(): void {
-    const unannounced = this.#unannounced
-    this.#unannounced = []
-    this.#heartbeatAtMs = NEVER
-
-    for (const to of this.#neighbours.keys()) {
-      const ids: string[] = []
-      for (const { id, skipped } of unannounced) {
-        if (!skipped.includes(to)) {
-          ids.push(id)
-        }
-      }
-
-      if (ids.length > 0) {
-        this.#emit({ kind: 'send', to, frames: idFrames('have', ids) })
-      }
-    }
-  }
-
+  /** Changes what we ask of our neighbours and offer to them, and tells them if it differs. */
   #setMode(mode: { readonly wantsBodies?: boolean; readonly isRelayPeer?: boolean }): void {
     const { wantsBodies = this.wantsBodies, isRelayPeer = this.#isRelayPeer } = mode
     if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) {

@@ -6,6 +6,10 @@
 // neighbours receive each message immediately. In a topic of any size, we flood a message if it is
 // critical, if the relay does not answer, or if no neighbour announces it. Flooding sends all
 // neighbours an `unrelayed` frame, which asks them to forward the message.
+//
+// An *echo* is a neighbour's announcement of our own message, which shows that the relay has
+// distributed it. A *publisher key* is the short-lived record with which a peer's messages are
+// verified, and its *session* is that key's id.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -62,6 +66,7 @@ export class Outbox {
   size = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
+  /** The earliest `dueAtMs` of any entry. */
   #entriesDueAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
   /** The session of the publisher key that we have sent on this socket. */
@@ -84,6 +89,7 @@ export class Outbox {
     return new Set([...this.#entries.values()].map(({ message }) => message.session))
   }
 
+  /** Sends a message. An unreliable one may be delayed or replaced, and counts as sent at once. */
   publish(message: TopicMessage, nowMs: number): void {
     if (message.isReliable) {
       this.#send(message, nowMs)
@@ -102,6 +108,7 @@ export class Outbox {
     }
   }
 
+  /** Sends a message to the relay, and also over the direct links where that helps. */
   #send(message: TopicMessage, nowMs: number): void {
     const entry: OutboxEntry = {
       message,
@@ -130,6 +137,7 @@ export class Outbox {
       }
     }
 
+    // Only a reliable message stays in the outbox.
     if (message.isReliable) {
       return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
     }
@@ -137,6 +145,7 @@ export class Outbox {
     this.#entries.delete(message.id)
   }
 
+  /** Stops resending a message whose sender has given up. An accepted message stays. */
   cancel(id: string): void {
     if (this.#entries.get(id)?.isSettled === false) {
       this.#entries.delete(id)
@@ -148,6 +157,9 @@ export class Outbox {
     this.#sendToRelay(this.#unconfirmed())
   }
 
+  /**
+   * Floods the messages that the relay may not have distributed. All are resent after reconnecting.
+   */
   disconnected(): void {
     this.isConnected = false
     this.#sessionSentToRelay = undefined
@@ -161,6 +173,7 @@ export class Outbox {
     }
   }
 
+  /** Handles the relay's acknowledgement, and starts to wait for an echo. */
   confirmed(id: string, nowMs: number): void {
     const entry = this.#entries.get(id)
     if (entry === undefined || entry.isConfirmed) {
@@ -174,6 +187,7 @@ export class Outbox {
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
 
+  /** Handles the relay's refusal. A stale message is signed again, and any other fails. */
   refused(
     { id, reason, retryAfterMs }: Extract<TopicFrame, { kind: 'refused' }>,
     nowMs: number,
@@ -236,7 +250,8 @@ export class Outbox {
     this.#entriesDueAtMs = NEVER
 
     for (const [id, entry] of this.#entries) {
-      const dueAtMs = entry.dueAtMs <= nowMs ? this.#tryLinks(entry) : entry.dueAtMs
+      // An entry is first due when it needs the direct links, and then when it expires.
+      const dueAtMs = entry.dueAtMs <= nowMs ? this.#fallBackOnLinks(entry) : entry.dueAtMs
       if (dueAtMs > nowMs) {
         this.#schedule(entry, dueAtMs)
         continue
@@ -244,6 +259,7 @@ export class Outbox {
 
       this.#entries.delete(id)
 
+      // The relay would no longer accept this timestamp, so the host must sign the message again.
       if (!entry.isSettled) {
         this.#ports.emit({ kind: 'stale', id })
       }
@@ -254,7 +270,7 @@ export class Outbox {
    * Sends the message over the direct links if necessary, and returns the time at which the entry
    * expires.
    */
-  #tryLinks(entry: OutboxEntry): number {
+  #fallBackOnLinks(entry: OutboxEntry): number {
     const neighbours = [...this.#ports.neighbours.values()]
     const isEchoMissing = !entry.isEchoed && neighbours.some(({ isRelayPeer }) => isRelayPeer)
     if (!entry.isConfirmed || isEchoMissing) {
@@ -264,6 +280,7 @@ export class Outbox {
     return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }
 
+  /** Sends the messages, each preceded by its publisher key unless this socket already has it. */
   #sendToRelay(messages: readonly TopicMessage[]): void {
     if (!this.isConnected || messages.length === 0) {
       return
@@ -306,6 +323,10 @@ export class Outbox {
     return messages
   }
 
+  /**
+   * Sends a message to all neighbours, once. As a plain `message`, it does not ask them to forward
+   * it.
+   */
   #flood(entry: OutboxEntry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
     if (entry.isFlooded) {
       return

@@ -1,6 +1,9 @@
 // Caches a topic's verified publisher keys, and holds messages whose key has not arrived yet. A key
 // is larger than a typical message, so it is not sent with each one. Instead, we request it from
 // whoever sent us a message with an unknown key.
+//
+// A key is identified by its *session*, which each message names. A message's source is either the
+// relay or a neighbour.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -15,6 +18,9 @@ import type { Wants } from './wants.ts'
  */
 const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
 
+/**
+ * A message that has not been verified yet. `isUnrelayed` means that we were asked to forward it.
+ */
 export interface Arrival {
   readonly from: string
   readonly message: TopicMessage
@@ -37,6 +43,7 @@ export class PublisherKeys {
    * first.
    */
   readonly #held = new Map<string, HeldMessages>()
+  /** For each source, the total `costOf` its waiting messages. */
   readonly #heldCost = new Map<string, number>()
 
   constructor(wants: Wants, emit: Emit) {
@@ -56,8 +63,11 @@ export class PublisherKeys {
   /** Only the relay may replace a known key, which it does when it adds the edge's endorsement. */
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)
-    if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes))) {
-      return
+    if (known !== undefined) {
+      const isReplacement = from === RELAY && !equalBytes(known.bytes, publisherKey.bytes)
+      if (!isReplacement) {
+        return
+      }
     }
 
     if (from === RELAY) {
@@ -67,6 +77,7 @@ export class PublisherKeys {
     this.#emit({ kind: 'check', from, publisherKey })
   }
 
+  /** Caches a verified key, and has the messages checked that were waiting for it. */
   add(publisherKey: PublisherKey): void {
     this.#known.set(publisherKey.session, publisherKey)
     this.#wants.found(publisherKey.session)
@@ -103,10 +114,12 @@ export class PublisherKeys {
     this.#heldCost.set(from, cost)
     held.arrivals.push(arrival)
 
+    // A neighbour that sends a message should have its key, so this counts as announcing the key.
     if (from !== RELAY) {
       return this.#wants.announced(session, from, nowMs)
     }
 
+    // The relay is asked directly, but only once per `retryMs`.
     if (held.requestedAtMs !== undefined && nowMs < held.requestedAtMs + HELD.retryMs) {
       return
     }
@@ -124,6 +137,7 @@ export class PublisherKeys {
     }
   }
 
+  /** Returns the session's waiting list, after discarding the lists that have waited too long. */
   #getHeld(session: string, nowMs: number): HeldMessages {
     for (const [oldest, { sinceMs }] of this.#held) {
       if (nowMs - sinceMs < HELD.ms) {
@@ -138,6 +152,9 @@ export class PublisherKeys {
     return held
   }
 
+  /**
+   * Removes and returns the session's waiting messages, and refunds their cost to their sources.
+   */
   #release(session: string): readonly Arrival[] {
     const { arrivals = [] } = this.#held.get(session) ?? {}
     this.#held.delete(session)

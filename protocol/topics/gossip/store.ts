@@ -5,6 +5,9 @@
 // only a high-water mark for each publisher session, which is the newest timestamp among its
 // expired ids. All of the session's messages up to that mark count as seen. This way, a clock that
 // jumps ahead and is then corrected cannot cause a second delivery.
+//
+// A *session* is the lifetime of one publisher key. A message id consists of its session and its
+// timestamp.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { messageSession, messageTimeMs, type TopicMessage } from '../message.ts'
@@ -25,7 +28,9 @@ export class MessageStore {
   readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
     this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
   })
+  /** The mark that the evicted sessions share. */
   #othersForgottenUpToMs: number | undefined
+  /** The cached messages, oldest first. */
   readonly #bodies = new Map<string, TopicMessage>()
   readonly #bytesMax: number
   #bytes = 0
@@ -35,6 +40,7 @@ export class MessageStore {
     this.#bytesMax = bytesMax
   }
 
+  /** Returns true if we have seen the message, or can no longer rule that out. */
   has(id: string): boolean {
     if (this.#seen.has(id)) {
       return true
@@ -58,6 +64,7 @@ export class MessageStore {
   see(id: string, edgeMs: number): void {
     this.#seen.add(id)
 
+    // The difference is absolute, because our estimate of the edge's clock can also move backwards.
     if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) {
       return
     }

@@ -1,4 +1,7 @@
 // The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
+//
+// That machine runs in each subscriber. It receives messages from the *relay*, a Durable Object,
+// and repairs losses with its *neighbours*, the subscribers to which it has direct links.
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
@@ -15,6 +18,7 @@ export interface Check {
   readonly from: string
   readonly publisherKey: PublisherKey
   readonly message?: TopicMessage
+  /** True if the relay may not distribute this message, so that we should forward it. */
   readonly isUnrelayed?: boolean
 }
 
@@ -26,9 +30,12 @@ export interface Check {
 export type Verdict = 'valid' | 'invalid' | 'forged'
 
 export type GossipInput =
+  /** Frames have arrived from the relay or from a neighbour. */
   | { readonly kind: 'frames'; readonly from: string; readonly frames: readonly TopicFrame[] }
+  /** We have a new neighbour. `neighbour` is its connection id, and `peer` its peer id. */
   | { readonly kind: 'linked'; readonly neighbour: string; readonly peer: string }
   | { readonly kind: 'unlinked'; readonly neighbour: string }
+  /** The relay's socket has closed. */
   | { readonly kind: 'relayLost' }
   /** The relay answered the ping that we sent at this time. */
   | { readonly kind: 'pong'; readonly pingedAtMs: number }
@@ -39,6 +46,7 @@ export type GossipInput =
    * do not.
    */
   | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
+  /** Sends a message that the host has signed. */
   | {
       readonly kind: 'publish'
       readonly publisherKey: PublisherKey
@@ -60,11 +68,13 @@ export type GossipInput =
     }
   | { readonly kind: 'wake' }
 
+/** What a neighbour did with a message: sent it on request, failed to, or sent a forged one. */
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 export type GossipEffect =
   | Check
   | { readonly kind: 'send'; readonly to: string; readonly frames: readonly TopicFrame[] }
+  /** Pass a verified message to the application. */
   | {
       readonly kind: 'deliver'
       readonly value: unknown
@@ -78,6 +88,7 @@ export type GossipEffect =
   | { readonly kind: 'sent'; readonly id: string }
   /** Another peer has confirmed our message. `count` peers have done so by now. */
   | { readonly kind: 'confirmed'; readonly id: string; readonly count: number }
+  /** The relay refused our message, so its `send` fails. */
   | {
       readonly kind: 'refused'
       readonly id: string
@@ -86,7 +97,9 @@ export type GossipEffect =
     }
   /** The relay does not accept our message's date. The host should date it again and publish it. */
   | { readonly kind: 'stale'; readonly id: string }
+  /** Report a neighbour's conduct to the overlay, which replaces bad neighbours. */
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
+  /** Count a dropped frame in the metrics. */
   | { readonly kind: 'drop'; readonly reason: string }
   /**
    * Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's
@@ -101,7 +114,10 @@ export interface Neighbour {
   readonly linkedAtMs: number
   /** False until the neighbour's first `hello` or `bodies` frame arrives. */
   isReady: boolean
+  /** True if the neighbour wants whole messages pushed to it, instead of only their ids. */
   wantsBodies: boolean
+  /** True if the neighbour forwards messages for others. */
   isRelayPeer: boolean
+  /** The token bucket that limits the neighbour's frames. */
   paidUntilMs: number
 }

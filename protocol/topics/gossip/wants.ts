@@ -1,6 +1,8 @@
 // Tracks the messages and publisher keys that neighbours have announced and we still lack. It
 // requests each from one neighbour at a time, and reports which neighbours deliver what they
 // announced.
+//
+// An `id` here is either a message id, or the session id of a publisher key.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
@@ -13,6 +15,7 @@ interface WantedItem {
    * Neighbours that have announced the message or key, and from which we have not requested it yet.
    */
   readonly sources: string[]
+  /** When to ask the next source. */
   requestAtMs: number
 }
 
@@ -33,8 +36,8 @@ export class Wants {
   }
 
   /**
-   * `requestAtMs` delays the request, so that a working relay has time to deliver the message
-   * first.
+   * Records that a neighbour has an item. `requestAtMs` delays the request, so that a working relay
+   * has time to deliver the message first.
    */
   announced(id: string, source: string, requestAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
@@ -47,6 +50,7 @@ export class Wants {
     this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
   }
 
+  /** Asks a neighbour for messages and keys, and gives it `promiseMs` to deliver each. */
   request(neighbour: string, ids: readonly string[], nowMs: number): void {
     const deadlineMs = nowMs + this.#settings.promiseMs
     for (const id of ids) {
@@ -80,6 +84,7 @@ export class Wants {
     return true
   }
 
+  /** Stops looking for an item, because a verified copy has arrived. */
   found(id: string): void {
     this.#wanted.delete(id)
   }
@@ -119,6 +124,7 @@ export class Wants {
     }
   }
 
+  /** Reports the neighbours that have let a request expire. */
   #reportOverdue(nowMs: number): void {
     for (const [key, dueAtMs] of this.#deadlines) {
       if (dueAtMs > nowMs) {

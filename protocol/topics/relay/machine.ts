@@ -1,6 +1,10 @@
 // The state machine of one relay object. It admits messages, forwards them to other objects of the
 // topic's tree (see tree.ts), and writes them to its subscribers' sockets.
 //
+// A *publisher key* is the short-lived record with which a peer's messages are verified. The *log*
+// (replay-log.ts) holds recent messages for subscribers that reconnect. An *attachment* is the data
+// that Cloudflare keeps with a socket while the object hibernates.
+//
 // 1. An object forwards a message once, and only after this object or another has verified its
 //    signature.
 // 2. A publisher receives its own message back as the acknowledgement.
@@ -40,11 +44,15 @@ import {
   type TopicMessage,
 } from '../message.ts'
 import type { RelaySettings } from './limits.ts'
+import { OutgoingCalls } from './outgoing-calls.ts'
 import { ReplayLog } from './replay-log.ts'
+import { SavedLog } from './saved-log.ts'
 import { Subscribers } from './subscribers.ts'
 import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
+  KnownPublisherKey,
   NewSubscriber,
+  QueuedMessage,
   Redirect,
   RelayCall,
   RelayEffect,
@@ -54,20 +62,6 @@ import type {
 
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
-/** Interval between attempts to notify another object that messages for it were lost. */
-const LOSS_NOTICE_EVERY_MS = 5_000
-/**
- * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the keys
- * of the log's publishers need the rest.
- */
-export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
-/**
- * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber
- * emits `missed` if it needs a key that did not fit.
- */
-const ATTACHED_BYTES_MAX = 15 * 1_024
-/** What the parsed fields of a publisher key add to its size in an attachment. */
-const ATTACHED_KEY_FIELDS_BYTES = 160
 /**
  * A publisher key younger than this is pushed to all subscribers before its first message. Older
  * keys are sent on request.
@@ -90,6 +84,7 @@ const FRAME_COST = {
   resume: 300,
   other: 1,
 } as const
+
 export interface RelayOptions<Socket> {
   readonly node: string
   readonly nowMs: number
@@ -101,27 +96,6 @@ export interface RelayOptions<Socket> {
   readonly stored?: StoredTree | undefined
 }
 
-interface KnownPublisherKey {
-  readonly publisherKey: PublisherKey
-  /** True once a message signed with this key has been written to the sockets. */
-  isAnnounced: boolean
-}
-
-interface QueuedMessage {
-  readonly message: TopicMessage
-  readonly known: KnownPublisherKey
-  /**
-   * The object that sent us the message, and the regions to which that object has already forwarded
-   * it.
-   */
-  readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
-}
-
-/** Returns true if subscribers would miss something if this call failed. */
-function mustArrive({ hasLost, messages }: RelayCall): boolean {
-  return hasLost || messages.some(({ isReliable }) => isReliable)
-}
-
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
   /** The number of messages relayed since the object woke. */
@@ -131,22 +105,19 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #rate: FairRate
   readonly #publisherKeys = new BoundedMap<string, KnownPublisherKey>(PUBLISHER_KEYS_MAX)
   readonly #log = new ReplayLog(NEVER)
-  /** The socket whose attachment carries the log, and whether that copy is out of date. */
-  #logHolder: Socket | undefined
-  #hasLogChanged = false
-  /** Children that still have to be sent our replay log. */
-  readonly #newChildren = new Set<string>()
+  readonly #savedLog: SavedLog<Socket>
+  readonly #calls: OutgoingCalls
   /**
-   * The objects that we still have to notify of lost messages, each with the time of our next
-   * attempt.
+   * True while a crash of this object could go unnoticed by others. It is stored in the row (rule
+   * 6).
    */
-  readonly #lossNotices = new Map<string, number>()
-  /** The number of pending calls whose failure would lose messages. */
-  #openCalls = 0
   #isActive: boolean
+  /** True from a start that looks like a crash until the first input. */
   #hasCrashed: boolean
   #queue: QueuedMessage[] = []
+  /** Until this time, new messages are queued, so that they share one write (rule 3). */
   #pausedUntilMs = 0
+  /** The size of the topic that our subscribers were last told. */
   #announcedSize: number | undefined
   /**
    * True if the last input triggered a message verification. The host already sets the alarm at
@@ -165,20 +136,30 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       (effect) => this.#effects.push(effect),
       ({ publisherKey }) => {
         // The subscriber's publisher key must move to the attachment that holds the log.
-        this.#hasLogChanged ||= publisherKey !== undefined
+        this.#savedLog.isOutdated ||= publisherKey !== undefined
       },
     )
 
+    this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#publisherKeys)
+
+    // After hibernation, the sockets' attachments give us back the log and the publisher keys.
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
       this.#restore(subscriber)
 
       if (subscriber.log !== undefined) {
-        this.#logHolder = socket
+        this.#savedLog.holder = socket
       }
     }
 
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
+    this.#calls = new OutgoingCalls({
+      tree: this.tree,
+      log: this.#log,
+      publisherKeys: this.#publisherKeys,
+      emit: (to, call) => this.#effects.push({ kind: 'call', to, call }),
+    })
+
     this.#isActive = stored?.isActive ?? false
     this.#hasCrashed = this.#isActive && this.subscribers.size === 0
     this.#updateCompleteness(nowMs)
@@ -191,7 +172,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   get needsAlarm(): boolean {
     const hasMessages = this.#isVerifying || this.#queue.length > 0
     const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
-    const hasUnfinishedCalls = this.#openCalls > 0 || this.#lossNotices.size > 0
+    const hasUnfinishedCalls = this.#calls.hasOpenCalls || this.#calls.hasLossNotices
 
     return this.#isActive && (isNeededByOthers || hasUnfinishedCalls)
   }
@@ -205,72 +186,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return this.#pausedUntilMs
     }
 
-    return this.#lossNotices.size > 0 ? Math.min(...this.#lossNotices.values()) : undefined
-  }
-
-  /**
-   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch
-   * `wake` after a redirect.
-   */
-  redirectFor(
-    { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
-    nowMs: number,
-  ): Redirect | undefined {
-    const { tree } = this
-    const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
-    const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
-
-    // The node that the Worker had cached may be full or empty by now. In that case the subscriber
-    // starts again from the root, which keeps the tree shallow.
-    if (tree.node !== ROOT && redirect === undefined) {
-      return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
-    }
-
-    // Once a topic is no longer small, the root sends subscribers to an object in their region.
-    let node: string | undefined
-    if (tree.node === ROOT && region !== '' && tree.size + 1 >= SMALL_TOPIC_BELOW) {
-      const [firstSubscriber] = this.subscribers.values()
-      const home = firstSubscriber?.region || undefined
-      const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
-      node = tree.regionFor(region, home, isCrowded)
-    }
-
-    const startsNewRegion = node === region && !tree.regions.includes(region)
-    if (startsNewRegion) {
-      this.#evict(region)
-    }
-
-    if (isFull) {
-      node ??= tree.childWithCapacity()
-    }
-
-    if (node === undefined) {
-      return undefined
-    }
-
-    if (tree.isEmpty(node)) {
-      this.#newChildren.add(node)
-    }
-
-    tree.expect(node, nowMs)
-    return { node, outside: tree.tallyFor(node, nowMs).size }
-  }
-
-  /**
-   * Makes the subscribers of one region, or all subscribers, reconnect. The object that they
-   * reconnect to replays any messages that they miss in the meantime.
-   */
-  #evict(region?: string): void {
-    for (const [socket, subscriber] of this.subscribers) {
-      if (region === undefined || subscriber.region === region) {
-        this.#subscribers.remove(socket, 'edge-busy')
-      }
-    }
-  }
-
-  /** Returns the reply to a call, after `receive` has handled it. */
-  replyTo({ from }: RelayCall, nowMs: number): Tally {
-    return this.tree.tallyFor(from, nowMs)
+    return this.#calls.wakeAtMs
   }
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
@@ -299,12 +215,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
     }
 
-    if (this.#queue.length === 0) {
-      this.#saveLog(nowMs)
+    // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
+    const save = this.#queue.length === 0 ? this.#savedLog.save(nowMs) : undefined
+    if (save !== undefined) {
+      this.#effects.push(save)
     }
 
-    const isForwarding = this.#isActive && (this.#queue.length > 0 || this.#openCalls > 0)
-    this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isForwarding
+    // The row comes first among the effects, so that it is stored before anything is sent.
+    const isForwarding = this.#isActive && (this.#queue.length > 0 || this.#calls.hasOpenCalls)
+    this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
 
     const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) {
@@ -346,15 +265,72 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#onCall(input.call, nowMs)
 
       case 'reply':
-        if (mustArrive(input.call)) {
-          this.#openCalls--
-        }
+        return this.#calls.onReply(input, nowMs)
+    }
+  }
 
-        if (input.tally === undefined) {
-          return this.#callFailed(input.from, input.call, nowMs)
-        }
+  // ---- subscribers that join and leave ----------------------------------------------------------
 
-        return this.tree.update(input.from, input.tally, nowMs)
+  /**
+   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch
+   * `wake` after a redirect.
+   */
+  redirectFor(
+    { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
+    nowMs: number,
+  ): Redirect | undefined {
+    const { tree } = this
+    const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
+    const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
+
+    // The node that the Worker had cached may be full or empty by now. In that case the subscriber
+    // starts again from the root, which keeps the tree shallow.
+    if (tree.node !== ROOT && redirect === undefined) {
+      return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
+    }
+
+    // Once a topic is no longer small, the root sends subscribers to an object in their region.
+    let node: string | undefined
+    const hasKnownRegion = region !== ''
+    if (tree.node === ROOT && hasKnownRegion && tree.size + 1 >= SMALL_TOPIC_BELOW) {
+      // The root runs near its first subscriber, so it serves that subscriber's region itself.
+      const [firstSubscriber] = this.subscribers.values()
+      const home = firstSubscriber?.region || undefined
+      const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
+      node = tree.regionFor(region, home, isCrowded)
+    }
+
+    // A region that gets its own object takes its subscribers along.
+    const startsNewRegion = node === region && !tree.regions.includes(region)
+    if (startsNewRegion) {
+      this.#disconnectSubscribers(region)
+    }
+
+    if (isFull) {
+      node ??= tree.childWithCapacity()
+    }
+
+    if (node === undefined) {
+      return undefined
+    }
+
+    if (tree.isEmpty(node)) {
+      this.#calls.addNewChild(node)
+    }
+
+    tree.expect(node, nowMs)
+    return { node, outside: tree.tallyFor(node, nowMs).size }
+  }
+
+  /**
+   * Makes the subscribers of one region, or all subscribers, reconnect. The object that they
+   * reconnect to replays any messages that they miss in the meantime.
+   */
+  #disconnectSubscribers(region?: string): void {
+    for (const [socket, subscriber] of this.subscribers) {
+      if (region === undefined || subscriber.region === region) {
+        this.#subscribers.remove(socket, 'edge-busy')
+      }
     }
   }
 
@@ -368,17 +344,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#restore(attachment)
-    this.#hasLogChanged ||= attachment.log !== undefined || attachment.publisherKey !== undefined
+    this.#savedLog.isOutdated ||=
+      attachment.log !== undefined || attachment.publisherKey !== undefined
 
     if (attachment.log !== undefined) {
       this.#updateCompleteness(nowMs)
-    }
-  }
-
-  #callFailed(node: string, call: RelayCall, nowMs: number): void {
-    this.tree.callFailed(node)
-    if (mustArrive(call) && !this.#lossNotices.has(node)) {
-      this.#lossNotices.set(node, nowMs + LOSS_NOTICE_EVERY_MS)
     }
   }
 
@@ -391,6 +361,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
   }
 
+  /** Recovers the publisher keys and the log from a socket's attachment. */
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
     const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
     for (const key of keys) {
@@ -402,60 +373,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /**
-   * Saves the log on a socket attachment, because attachments survive hibernation and cost nothing.
-   * Saving is not needed while messages are queued, because the object cannot hibernate then.
-   */
-  #saveLog(nowMs: number): void {
-    const hasHolder = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
-    if (hasHolder && !this.#hasLogChanged) {
-      return
-    }
-
-    const socket = hasHolder ? this.#logHolder : this.subscribers.keys().next().value
-    if (socket === undefined) {
-      return
-    }
-
-    const subscriber = this.subscribers.get(socket) as Subscriber
-    subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-
-    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + ATTACHED_KEY_FIELDS_BYTES
-    const freeBytes = ATTACHED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
-    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
-
-    this.#logHolder = socket
-    this.#hasLogChanged = false
-    this.#effects.push({ kind: 'save', socket, subscriber })
-  }
-
-  /**
-   * Returns the keys of recent publishers that are not connected to this object. These keys are
-   * saved with the log, so that subscribers can still verify a replay after the object has
-   * hibernated.
-   */
-  #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
-    const newestFirst = this.#log.since(0, nowMs).reverse()
-    const absent = new Set(newestFirst.map(({ session }) => session))
-    for (const { publisherKey } of this.subscribers.values()) {
-      absent.delete(publisherKey?.session ?? '')
-    }
-
-    const publisherKeys = [...absent].flatMap(
-      (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
-    )
-
-    let freeBytes = bytesMax
-    return publisherKeys.filter(({ bytes }) => {
-      freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
-      return freeBytes >= 0
-    })
-  }
-
   #countSockets(): void {
     this.tree.localSize = this.subscribers.size
   }
 
+  // ---- frames from subscribers ------------------------------------------------------------------
+
+  /** Charges a subscriber's frame to the socket's rate limit, and handles it. */
   #onFrame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
     const subscriber = this.subscribers.get(socket)
     if (subscriber === undefined) {
@@ -475,6 +399,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
 
       case 'publisherKey':
+        // A read-only subscriber may submit a neighbour's key, but not its own.
         if (!maySend && frame.publisherKey.peer === subscriber.peer) {
           return
         }
@@ -546,6 +471,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return refuse('not-allowed')
     }
 
+    // The message was sent again, for example after a reconnect, so we only acknowledge it.
     if (this.#log.has(id)) {
       return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
     }
@@ -580,6 +506,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
 
+  /** Caches a verified key. If it is the subscriber's own, it is also saved on the socket. */
   #acceptKey(socket: Socket, publisherKey: PublisherKey): void {
     const isAnnounced = this.#publisherKeys.get(publisherKey.session)?.isAnnounced ?? false
     this.#publisherKeys.set(publisherKey.session, { publisherKey, isAnnounced })
@@ -594,10 +521,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // The new key needs space on the attachment, and may replace a key that logged messages still
     // need. Saving the log again solves both problems.
     subscriber.absentPublisherKeys = []
-    this.#hasLogChanged = true
+    this.#savedLog.isOutdated = true
 
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
-    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES) {
+    const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
+    if (isEndorsed) {
       this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
     }
 
@@ -612,11 +540,41 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return known
   }
 
+  #sendGroups(socket: Socket, { peer }: Subscriber): void {
+    this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.size) })
+  }
+
+  /**
+   * Sends a subscriber what it has missed since `sinceMs`, followed by `missed` if the log has
+   * gaps.
+   */
+  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
+    const frames = this.#log
+      .since(sinceMs, nowMs)
+      .map((message): TopicFrame => ({ kind: 'message', message }))
+
+    if (!this.#log.covers(sinceMs, nowMs)) {
+      frames.push({ kind: 'missed' })
+    }
+
+    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
+  }
+
+  // ---- calls from other objects -----------------------------------------------------------------
+
+  /** Returns the reply to a call, after `receive` has handled it. */
+  replyTo({ from }: RelayCall, nowMs: number): Tally {
+    return this.tree.tallyFor(from, nowMs)
+  }
+
+  /** Handles the counts, messages, loss notice and log that another object has sent. */
   #onCall(call: RelayCall, nowMs: number): void {
     this.tree.update(call.from, call, nowMs)
 
-    if (call.mustMerge && this.tree.objects === 1) {
-      this.#evict()
+    // Our parent has room for all our subscribers, so we make them reconnect to it.
+    const hasChildren = this.tree.objects !== 1
+    if (call.mustMerge && !hasChildren) {
+      this.#disconnectSubscribers()
     }
 
     const publisherKeys = new Map<string, KnownPublisherKey>()
@@ -642,12 +600,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return
     }
 
+    // Messages have been bypassing this empty object, so only the caller's log says how far back
+    // ours is complete.
     if (this.tree.isEmpty()) {
       this.#log.completeSinceMs = NEVER
     }
 
     this.#log.restore(call.log)
-    this.#hasLogChanged = true
+    this.#savedLog.isOutdated = true
   }
 
   /**
@@ -656,13 +616,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   #reportLoss(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
-    this.#hasLogChanged = true
+    this.#savedLog.isOutdated = true
     this.#subscribers.writeAll([{ kind: 'missed' }])
 
     for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) {
-      this.#lossNotices.set(node, nowMs)
+      this.#calls.addLossNotice(node, nowMs)
     }
   }
+
+  // ---- sending messages -------------------------------------------------------------------------
 
   #enqueue(
     message: TopicMessage,
@@ -675,7 +637,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#log.add(message, nowMs)
-    this.#hasLogChanged ||= message.isReliable
+    this.#savedLog.isOutdated ||= message.isReliable
     this.#queue.push({ message, known, call })
     this.messages++
   }
@@ -686,7 +648,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#queue = []
     this.#countSockets()
 
-    const calls = this.#callOthers(queue, cause, nowMs)
+    const callCount = this.#calls.send(queue, cause, nowMs)
     const frames: TopicFrame[] = []
 
     // An exact size is sent along with messages, or if the topic is small. Otherwise only a
@@ -702,8 +664,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     for (const { message, known } of queue) {
       const createdAtMs = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
-      const isNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isNew && !known.isAnnounced) {
+      const isKeyNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
+      if (isKeyNew && !known.isAnnounced) {
         frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
       }
 
@@ -715,109 +677,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#subscribers.writeAll(frames)
     }
 
+    // The more sockets and objects a flush has to reach, the longer we collect messages for the
+    // next one.
     const pauseMs = (this.subscribers.size * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
     if (queue.length > 0 && this.subscribers.size > 0) {
-      this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
+      this.#pausedUntilMs = nowMs + pauseMs + callCount * CALL_PAUSE_MS
     }
-  }
-
-  /**
-   * Forwards queued messages, counts and loss notices to other objects. Returns the number of calls
-   * made.
-   */
-  #callOthers(queue: readonly QueuedMessage[], cause: RelayInput<Socket>, nowMs: number): number {
-    const batches = this.#planCalls(queue, cause, nowMs)
-    for (const [to, batch] of batches) {
-      this.#call(to, batch, nowMs)
-    }
-
-    return batches.size
-  }
-
-  /** Returns the objects to call, each with its messages. Some calls carry no messages. */
-  #planCalls(
-    queue: readonly QueuedMessage[],
-    cause: RelayInput<Socket>,
-    nowMs: number,
-  ): Map<string, QueuedMessage[]> {
-    const batches = new Map<string, QueuedMessage[]>()
-    const planCall = (node: string) => {
-      const batch = batches.get(node) ?? []
-      batches.set(node, batch)
-      return batch
-    }
-
-    for (const queued of queue) {
-      for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
-        planCall(node).push(queued)
-      }
-    }
-
-    // An object that has just called us needs no separate call, because our reply carries the
-    // subscriber count. After a failed call, we wait for a later event before we send counts again.
-    const hasFailed = cause.kind === 'reply' && cause.tally === undefined
-    const caller = cause.kind === 'call' ? cause.call.from : undefined
-    const outdated = hasFailed ? [] : this.tree.outdated(nowMs)
-    for (const node of outdated) {
-      if (node !== caller) {
-        planCall(node)
-      }
-    }
-
-    for (const [node, atMs] of this.#lossNotices) {
-      if (atMs <= nowMs) {
-        planCall(node)
-      }
-    }
-
-    for (const node of this.#newChildren) {
-      planCall(node)
-    }
-
-    return batches
-  }
-
-  #call(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
-    // A new child also gets our replay log, and the keys of the messages in it.
-    const isNewChild = this.#newChildren.delete(to)
-    const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
-    const logged = isNewChild ? this.#log.since(0, nowMs) : []
-    const publisherKeys = new Set([
-      ...logged.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
-      ...batch.map(({ known }) => known.publisherKey),
-    ])
-
-    const messages = batch.map(({ message }) => message)
-    const call = {
-      ...this.tree.tallyFor(to, nowMs),
-      from: this.tree.node,
-      messages,
-      publisherKeys: [...publisherKeys],
-      mustMerge: messages.length > 0 && to === this.tree.childToMerge(nowMs),
-      hasLost: this.#lossNotices.delete(to),
-      log,
-    }
-
-    if (mustArrive(call)) {
-      this.#openCalls++
-    }
-
-    this.#effects.push({ kind: 'call', to, call })
-  }
-
-  #sendGroups(socket: Socket, { peer }: Subscriber): void {
-    this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.size) })
-  }
-
-  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
-    const frames = this.#log
-      .since(sinceMs, nowMs)
-      .map((message): TopicFrame => ({ kind: 'message', message }))
-
-    if (!this.#log.covers(sinceMs, nowMs)) {
-      frames.push({ kind: 'missed' })
-    }
-
-    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
   }
 }

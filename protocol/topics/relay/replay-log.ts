@@ -30,7 +30,7 @@ const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
   /**
-   * The log holds every reliable message relayed since this time. The value is Infinity while
+   * The log holds every reliable message relayed since this time. The value is `NEVER` while
    * messages may bypass the object.
    */
   completeSinceMs: number
@@ -57,6 +57,7 @@ export class ReplayLog {
     this.#entries.set(message.id, { message, atMs })
     this.#bytes += message.bytes.length
 
+    // Evict the oldest messages. The log is then complete only after their arrival.
     for (const [id, oldest] of this.#entries) {
       if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) {
         break
@@ -90,6 +91,7 @@ export class ReplayLog {
     let bytes = 0
     const included: LogEntry[] = []
 
+    // A message that does not fit makes the snapshot incomplete up to its arrival.
     for (const entry of [...this.#entries.values()].reverse()) {
       if (entry.atMs < nowMs - REPLAY_MS) {
         continue

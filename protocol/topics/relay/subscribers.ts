@@ -20,11 +20,14 @@ const SMALL_FRAME_BYTES = 16
 export class Subscribers<Socket> {
   readonly all = new Map<Socket, Subscriber>()
   readonly #byConnection = new Map<string, Socket>()
+  /** The number of subscribers in each region. */
   readonly #byRegion = new Map<string, number>()
+  /** The sockets whose send buffer is above the `skipping` threshold. */
   readonly #slow = new Set<Socket>()
   readonly #unreadBytes: (socket: Socket) => number
   readonly #emit: (effect: RelayEffect<Socket>) => void
   readonly #onRemove: (subscriber: Subscriber) => void
+  /** The bytes broadcast since all send buffers were last checked. The first write checks them. */
   #uncheckedBytes = CHECK_EVERY_BYTES
 
   constructor(
@@ -53,6 +56,7 @@ export class Subscribers<Socket> {
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
   }
 
+  /** Forgets a subscriber. With a `code`, its socket is also closed. */
   remove(socket: Socket, code?: RefusalCode): void {
     const subscriber = this.all.get(socket)
     if (subscriber === undefined) {
@@ -83,12 +87,12 @@ export class Subscribers<Socket> {
    */
   writeAll(frames: readonly TopicFrame[]): void {
     // Slow readers are checked on every write, and all others only from time to time.
-    const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
-    for (const socket of isDue ? this.all.keys() : this.#slow) {
+    const isFullCheckDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
+    for (const socket of isFullCheckDue ? this.all.keys() : this.#slow) {
       this.#checkSendBuffer(socket)
     }
 
-    this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + estimateBytes(frames)
+    this.#uncheckedBytes = (isFullCheckDue ? 0 : this.#uncheckedBytes) + estimateBytes(frames)
 
     const sockets = [...this.all.keys()]
     if (this.#slow.size === 0) {
@@ -99,20 +103,23 @@ export class Subscribers<Socket> {
     this.#emit({ kind: 'write', sockets: fastSockets, frames })
 
     const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
-    const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
+    const slowFrames = frames.filter(
+      (frame) => frame.kind !== 'message' || !isSkipped(frame.message),
+    )
 
     const skipsReliable = frames.some(
       (frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message),
     )
     if (skipsReliable) {
-      needed.push({ kind: 'missed' })
+      slowFrames.push({ kind: 'missed' })
     }
 
-    if (needed.length > 0) {
-      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
+    if (slowFrames.length > 0) {
+      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: slowFrames })
     }
   }
 
+  /** Closes the socket or marks it as slow, depending on how much its client has left unread. */
   #checkSendBuffer(socket: Socket): void {
     const bytes = this.#unreadBytes(socket)
     if (bytes > UNREAD_BYTES.closed) {

@@ -4,6 +4,9 @@
 // Regions are children of the root. Subscriber counts are exchanged only between parents and
 // children. Messages also go directly from region to region, because a detour through the root
 // could cross an ocean twice.
+//
+// A *node* is the name of a relay object (../address.ts). The Durable Objects of a topic form a
+// tree, because one object can serve only so many sockets.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
@@ -57,6 +60,7 @@ export interface Tally {
  */
 export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
+  /** The number of subscribers outside the subtree. */
   readonly outside: number
   readonly regions: readonly string[]
   /**
@@ -68,6 +72,7 @@ export interface StoredTree {
 interface ChildState {
   size: number
   objects: number
+  /** The child is not forgotten before this time, because a subscriber may be on its way to it. */
   retainedUntilMs: number
 }
 
@@ -95,6 +100,7 @@ export class Tree {
    * the whole topic.
    */
   readonly #reported = new Map<string, number>()
+  /** When our count is next sent to the parent, even if it has not changed. */
   #repeatAtMs = 0
   #stored: StoredTree | undefined
 
@@ -111,6 +117,7 @@ export class Tree {
       this.#children.set(child, { size, objects, retainedUntilMs: 0 })
     }
 
+    // An object without a stored row was empty, so its parent need not be told that again.
     if (this.#parent !== undefined && stored === undefined) {
       this.#reported.set(this.#parent, 0)
     }
@@ -142,9 +149,11 @@ export class Tree {
     return size
   }
 
+  // ---- messages and counts ----------------------------------------------------------------------
+
   /**
    * Returns the objects to forward a message to. `from` is undefined if one of our own subscribers
-   * published it.
+   * published it. `covered` lists the regions that the sender has already reached directly.
    */
   nextHops(from: string | undefined, covered: readonly string[]): string[] {
     const isFromBelow = from === undefined || parentNode(from) === this.node
@@ -188,6 +197,8 @@ export class Tree {
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
 
+    // A child is told how many subscribers are outside its subtree. Others are told the size of
+    // ours.
     const size = isBelow ? this.size - (child?.size ?? 0) : this.#subtreeSize
     return { size, objects: this.objects, regions: this.regions }
   }
@@ -219,9 +230,12 @@ export class Tree {
     }
   }
 
+  // ---- placing subscribers ----------------------------------------------------------------------
+
   /**
    * Only the root calls this. It returns the regional node for a new subscriber, or undefined if
-   * the subscriber stays in the root's own subtree.
+   * the subscriber stays in the root's own subtree. `home` is the root's own region, and
+   * `isCrowded` means that the subscriber's region deserves an object.
    */
   regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
     if (this.#children.has(region)) {
@@ -305,9 +319,11 @@ export class Tree {
     })
   }
 
+  // ---- storage ----------------------------------------------------------------------------------
+
   /**
-   * Returns the row to store if the stored one is out of date. `stored` is undefined if the row can
-   * be deleted.
+   * Returns undefined if the stored row is up to date. Otherwise `stored` is the new row, or
+   * undefined if the row can be deleted.
    */
   changedRow(isActive: boolean): { readonly stored: StoredTree | undefined } | undefined {
     const before = this.#stored
@@ -330,9 +346,14 @@ export class Tree {
   }
 
   #differsFrom({ children, outside, regions }: StoredTree): boolean {
+    const hasChildChanged = ([node, storedSize]: StoredTree['children'][number]) => {
+      const child = this.#children.get(node)
+      return child === undefined || hasDrifted(child.size, storedSize)
+    }
+
     return (
       children.length !== this.#children.size ||
-      children.some(([node, size]) => hasDrifted(this.#children.get(node)?.size ?? -1, size)) ||
+      children.some(hasChildChanged) ||
       hasDrifted(this.outside, outside) ||
       regions.join() !== this.#siblings.join()
     )

@@ -1,4 +1,8 @@
 // The inputs and effects of the relay machine, and the calls between relay objects.
+//
+// A relay object is a Durable Object that distributes a topic's messages. A large topic has a tree
+// of them. A socket's *attachment* is the data that Cloudflare keeps with it while the object
+// hibernates.
 
 import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
@@ -11,6 +15,7 @@ import type { StoredTree, Tally } from './tree.ts'
 export interface NewSubscriber {
   readonly peer: string
   readonly connectionId: string
+  /** The subscriber's region, or an empty string if it is unknown. */
   readonly region: Region | ''
   /** The pass that the Worker has just issued to this subscriber, or an empty string. */
   readonly pass: string
@@ -35,6 +40,7 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
   readonly joinedAtMs: number
+  /** The token bucket that limits the socket's frames. */
   paidUntilMs: number
   /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
   publisherKey?: PublisherKey
@@ -76,6 +82,24 @@ export interface RelayCall extends Tally {
   readonly hasLost?: boolean
 }
 
+/** A verified publisher key in a relay object's cache. */
+export interface KnownPublisherKey {
+  readonly publisherKey: PublisherKey
+  /** True once a message signed with this key has been written to the sockets. */
+  isAnnounced: boolean
+}
+
+/** A verified message that waits for the next flush. */
+export interface QueuedMessage {
+  readonly message: TopicMessage
+  readonly known: KnownPublisherKey
+  /**
+   * The object that sent us the message, and the regions to which that object has already forwarded
+   * it. Undefined if one of our own subscribers published it.
+   */
+  readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
+}
+
 interface Verification<Socket> {
   readonly socket: Socket
   readonly publisherKey: PublisherKey
@@ -83,13 +107,16 @@ interface Verification<Socket> {
 }
 
 export type RelayInput<Socket> =
+  /** A subscriber has connected. `outside` comes from the redirect that led it here. */
   | {
       readonly kind: 'join'
       readonly socket: Socket
       readonly subscriber: Subscriber
       readonly outside?: number | undefined
     }
+  /** A socket has closed. The attachment is needed if this event woke the object. */
   | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
+  /** A frame from a subscriber. `maySend` is false if its access is read-only. */
   | {
       readonly kind: 'frame'
       readonly socket: Socket
@@ -101,6 +128,7 @@ export type RelayInput<Socket> =
    * has dispatched this input.
    */
   | ({ readonly kind: 'verified' } & Verification<Socket>)
+  /** Another object of this topic has called us. */
   | { readonly kind: 'call'; readonly call: RelayCall }
   /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
   | {
@@ -129,7 +157,10 @@ export type RelayEffect<Socket> =
       readonly peer: string
       readonly count: number
     }
+  /** Call another object, and dispatch `reply` with the result. */
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
+  /** Write the subscriber's state to its socket's attachment. */
   | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
+  /** Write the object's row to storage, or delete it if `stored` is undefined. */
   | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

@@ -89,7 +89,7 @@ describe('a peer that an administrator has banned', () => {
 
       // This bans the peer without notifying the room, as happens when another object reports the
       // peer.
-      await blacklistClient(env as never, network).list(owner.id, {
+      await blacklistClient(env as never, network).ban(owner.id, {
         reason: 'flooding',
         untilMs: null,
       })
@@ -115,7 +115,7 @@ describe('a peer that an administrator has banned', () => {
 
     // This bans the peer without notifying the room, as happens when another object reports the
     // peer.
-    await blacklistClient(env as never, network).list(peer, { reason: 'flooding', untilMs: null })
+    await blacklistClient(env as never, network).ban(peer, { reason: 'flooding', untilMs: null })
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
     onTestFinished(() => clock.mockRestore())

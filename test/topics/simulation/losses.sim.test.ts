@@ -20,8 +20,8 @@ const RECOVERY_MS = 30_000
 
 /** What a subscriber must have released once the topic is quiet. */
 const GOSSIP: Resources = [
-  '#gaps',
-  '#unannounced',
+  '#relayDeadlines',
+  { '#forwarder': ['#unannounced'] },
   { '#outbox': ['#entries'], '#confirmations': ['pending'] },
   { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#held', '#heldCost'] },
 ]
@@ -310,6 +310,6 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
   }
 
   for (const { machine } of topic.relays.objects.values()) {
-    expectReleased(machine, ['#openCalls', '#queue', '#lossNotices'])
+    expectReleased(machine, ['#queue', { '#calls': ['#openCalls', '#lossNotices'] }])
   }
 })

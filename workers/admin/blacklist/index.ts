@@ -33,16 +33,19 @@ const copies = new BlacklistCache()
 
 export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
+// ---- enforcement --------------------------------------------------------------------------------
+
+/** Resolves to a refusal if the peer is banned. */
 async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.of(network)
 
-  // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because
-  // the ban may have been lifted.
+  // A ban may have been lifted, so we refuse a peer only on the strength of a fresh list. For other
+  // peers an older list will do, and any list if their Durable Object checks them too.
   const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
-  const mustWait = isBannedInCopy
-    ? copy.needsFetch(COPY_FRESH_MS, Date.now())
-    : !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
+  const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
+  const ageMsMax = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
+  const mustWait = !mayUseAnyCopy && copy.needsFetch(ageMsMax, Date.now())
   if (mustWait) {
     await refreshList(c, network)
   }
@@ -78,6 +81,7 @@ function isCheckedByObject(c: EdgeContext): boolean {
   return path.startsWith('/v1/') && opensSocket
 }
 
+/** Reports an offence in the background. The answer also refreshes this isolate's copy. */
 function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   const offence = toOffence(reason)
   if (offence === undefined) {
@@ -100,7 +104,7 @@ async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
   const listing = await getBlacklist(c, network).listing(peer)
 
   if (listing?.source === 'automatic') {
-    await getBlacklist(c, network).unlist(peer)
+    await getBlacklist(c, network).unban(peer)
     await refreshList(c, network)
   }
 }
@@ -135,6 +139,8 @@ async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): P
       .catch(logFailure('notifying a room of a ban'))
   await Promise.all(rooms.map(notify))
 }
+
+// ---- admin routes -------------------------------------------------------------------------------
 
 /** The maximum length of an administrator's note on a ban. */
 const LISTING_NOTE_LENGTH_MAX = 500
@@ -205,7 +211,7 @@ export const blacklist: EdgeFeature = {
       bytesMax: LISTING_BODY_BYTES_MAX,
       responses: { 201: s.json('The peer is banned', Listing) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
-      handler: listPeer,
+      handler: banPeer,
     },
     'DELETE /network/blacklist/:id': {
       ...admin,
@@ -214,7 +220,7 @@ export const blacklist: EdgeFeature = {
       query,
       responses: { 204: { description: 'The ban was lifted' } },
       errors: { 404: ['no-such-listing'] },
-      handler: unlistPeer,
+      handler: unbanPeer,
     },
   },
 }
@@ -227,12 +233,13 @@ async function showBlacklist(c: EdgeContext): Promise<Response> {
   return c.json({ network, entries })
 }
 
-async function listPeer(c: EdgeContext): Promise<Response> {
+async function banPeer(c: EdgeContext): Promise<Response> {
   const body = c.get('body') as s.TypeOf<typeof NewListing>
   const { network = DEFAULT_NETWORK, id, compatUser, ...fields } = body
   const terms = { untilMs: null, ...fields }
 
-  if ((id === undefined) === (compatUser === undefined)) {
+  const namesOnePeer = (id === undefined) !== (compatUser === undefined)
+  if (!namesOnePeer) {
     return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
   }
 
@@ -243,7 +250,7 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
   addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
 
-  const listing = await getBlacklist(c, network).list(peer, terms)
+  const listing = await getBlacklist(c, network).ban(peer, terms)
   if (listing === undefined) {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
@@ -252,13 +259,13 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   return c.json(listing, 201)
 }
 
-async function unlistPeer(c: EdgeContext): Promise<Response> {
+async function unbanPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const peer = parsePeerId(c.req.param('id') ?? '')
-  const wasListed = await getBlacklist(c, network).unlist(peer)
+  const wasBanned = await getBlacklist(c, network).unban(peer)
   await refreshList(c, network)
 
-  if (!wasListed) {
+  if (!wasBanned) {
     return refuse(c, 404, 'no-such-listing', 'this peer is not listed')
   }
 

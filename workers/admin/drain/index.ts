@@ -9,6 +9,10 @@ import * as s from '../../core/schema.ts'
 
 type DrainMethod = 'leaveInMs' | 'drain' | 'undo'
 
+/**
+ * The service that stores the drain state. Each method returns the time until clients should leave,
+ * or undefined if the edge is not drained.
+ */
 type DrainSwitch = Record<DrainMethod, () => number | undefined>
 
 const responses = {
@@ -69,6 +73,7 @@ function respondWithState(c: EdgeContext): Response {
     return c.json({ drained: false })
   }
 
+  // The cached delay counts from the time at which it was fetched.
   const leaveInMs = Math.max(0, cached.atMs + cached.leaveInMs - Date.now())
   return c.json({ drained: true, leaveInMs })
 }

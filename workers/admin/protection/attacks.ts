@@ -1,5 +1,9 @@
 // Feeds this isolate's requests to the attack detector and acts on its findings, by raising the
 // proof of work, blocking patterns and sending alerts.
+//
+// A *pattern* is a route together with a client fingerprint. It counts as an attack if it has many
+// requests, and nearly all of them are refused. A *pass* is the credential that a peer earns with a
+// proof of work.
 
 import {
   type Attack,
@@ -61,17 +65,21 @@ const FLOOD_TEXT =
 const detector = new AttackDetector()
 /** A second detector that counts all requests together, regardless of their pattern. */
 const floodDetector = new AttackDetector()
+/** The requests that each address may still make while its pattern is blocked. */
 const allowances = new BucketTable(RATE_BUCKETS_MAX)
+/** Limits how often each alert is repeated. */
 const alerts = new BucketTable(PATTERNS_MAX)
 let attackSeenAtMs = Number.NEGATIVE_INFINITY
 
+/** Counts a finished request, and raises an alert if it is part of an attack or a flood. */
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
   const requestsMin = attackThreshold(request, env)
 
   // A 404 is the normal response for a missing record, so it counts neither for nor against an
   // attack.
-  if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) {
+  const isDetectionOff = requestsMin === ATTACK_REQUESTS.off
+  if (isDetectionOff || response.status === 404) {
     return
   }
 
@@ -108,21 +116,31 @@ function alertUnlessRecent(exchange: Exchange, cause: Attack | 'flood', nowMs: n
   raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
 }
 
+/**
+ * Returns the difficulty that this feature demands: the highest for an attack's fingerprint, or
+ * else none.
+ */
 export function proofOfWorkBits(c: EdgeContext): number {
   const isAttacker =
     detector.hasAttacks && detector.isAttacker(clientFingerprint(c.req.raw), Date.now())
   return isAttacker ? PROOF_OF_WORK_BITS_MAX : 0
 }
 
+/**
+ * Refuses a request whose pattern is blocked. Other requests pass without waiting for a promise.
+ */
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
   if (!detector.hasAttacks) {
     return undefined
   }
 
   const blockedMs = detector.blockedForMs(requestPattern(c.req.raw), Date.now())
-  return blockedMs === 0 ? undefined : refuseUnlessExempt(c, Math.min(blockedMs, BLOCKED_RETRY_MS))
+  const isBlocked = blockedMs !== 0
+
+  return isBlocked ? refuseUnlessExempt(c, Math.min(blockedMs, BLOCKED_RETRY_MS)) : undefined
 }
 
+/** Exempts peers with a pass, administrators, and a few requests from each address. */
 async function refuseUnlessExempt(
   c: EdgeContext,
   retryAfterMs: number,

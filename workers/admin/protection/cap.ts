@@ -30,18 +30,25 @@ const CACHED_COUNTS_MAX = 1_024
 interface ConnectionCount {
   readonly connections: number
   readonly atMs: number
+  /** When we last asked for a new count, whether or not it arrived. */
   requestedAtMs: number
 }
 
 /** Cached connection counts by network, oldest first. Shared by all requests of this isolate. */
 const cachedCounts = new BoundedMap<string, ConnectionCount>(CACHED_COUNTS_MAX)
+/**
+ * The requests that we refused. They are not the fault of their senders, so attack detection
+ * ignores them.
+ */
 const overCap = new WeakSet<Request>()
 
 export const wasOverCap = (request: Request) => overCap.has(request)
 
+/** Resolves to a refusal if the network is full, or if its connections cannot be counted. */
 export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefined> {
-  const { CONNECTIONS_MAX: cap } = protectionSettings(c.env)
-  if (cap === 0) {
+  const cap = protectionSettings(c.env).CONNECTIONS_MAX
+  const isUnlimited = cap === 0
+  if (isUnlimited) {
     return undefined
   }
 

@@ -1,5 +1,9 @@
 // The backup routes, which list the objects that store data and read or write their pages. All of
 // them need the admin token.
+//
+// An object's storage is backed up as a sequence of *pages*. The Worker passes each request on to
+// the object (durable-objects/admin/recovery). A *drill* rehearses a restore in a throwaway
+// network.
 
 import {
   BACKED_UP,
@@ -93,7 +97,8 @@ function objectRoute(
 ): Route {
   const handler = async (c: EdgeContext) => {
     const { binding = '', name = '' } = c.req.query()
-    if (!isBackedUp(c, { binding, name }) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX) {
+    const isValidName = name !== '' && name.length <= OBJECT_NAME_LENGTH_MAX
+    if (!isBackedUp(c, { binding, name }) || !isValidName) {
       return refuse(
         c,
         400,
@@ -102,11 +107,12 @@ function objectRoute(
       )
     }
 
+    // `bareEnv` has the bindings without their circuit breakers.
     const objects = Reflect.get(c.get('bareEnv'), binding) as Objects
     try {
       return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
     } catch (error) {
-      if (!isInvalid(error)) {
+      if (!isRequestError(error)) {
         throw error
       }
 
@@ -128,7 +134,8 @@ const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   BACKED_UP.includes(storeName(object)) &&
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
-const isInvalid = (error: unknown): error is Error =>
+/** An object throws these errors if the request is at fault, for example for a malformed page. */
+const isRequestError = (error: unknown): error is Error =>
   error instanceof RangeError || error instanceof TypeError || error instanceof SyntaxError
 
 async function listObjects(c: EdgeContext): Promise<Response> {
@@ -171,6 +178,8 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
     { kind: 'write', ...write },
     (state) => state === restore,
   )
+
+  // Restored data occupies storage, so we charge it to the budget.
   const { outcome } = (await response.clone().json()) as { outcome: string }
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
@@ -217,7 +226,8 @@ async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
 
 /**
  * Applies a change that restarts the object. The restart makes the call fail, so we query the new
- * instance to find out whether the change was made.
+ * instance to find out whether the change was made. Its state is the id of its last restore, or
+ * 'empty'.
  */
 async function applyChange(
   c: EdgeContext,
@@ -226,7 +236,12 @@ async function applyChange(
   wasApplied: (state: string | undefined) => boolean,
 ): Promise<Response> {
   const outcome = await send(query).catch(async (error) => {
-    if (isInvalid(error) || !wasApplied(await send({ kind: 'confirm' }))) {
+    if (isRequestError(error)) {
+      throw error
+    }
+
+    const state = await send({ kind: 'confirm' })
+    if (!wasApplied(state)) {
       throw error
     }
 

@@ -2,11 +2,8 @@
 // edge or a network. It records the rooms and links of each node, and how often the node entered a
 // room.
 
-import {
-  ConnectionManager,
-  type ManagerEffect,
-  type ManagerInput,
-} from '../../../../protocol/connections/manager/machine.ts'
+import { ConnectionManager } from '../../../../protocol/connections/manager/machine.ts'
+import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {

@@ -1,0 +1,174 @@
+// One group of an overlay: a hidden room in which peers find candidates for neighbours.
+//
+// A member's metadata consists of its origin (location, network and join time), which the edge
+// writes. One byte of flags and an optional placement follow, which the member writes itself. A
+// *placement* is its network coordinate and its load as a hub.
+
+import { placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
+import type { OverlayMember } from '../../protocol/connections/topology/types.ts'
+import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type Meeting,
+  meet,
+  nowMs,
+  oncePerMicrotask,
+} from '../core/index.ts'
+
+/** What a peer says about itself in the roster. */
+export type Traits = Pick<OverlayMember, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
+
+interface GroupOptions {
+  readonly name: string
+  /**
+   * True if we join the group only temporarily. We can then connect to its permanent members, but
+   * they do not pick us as a neighbour.
+   */
+  readonly isTemporary: boolean
+  readonly traits: Traits
+  /** Called when the roster or the room's state has changed. */
+  changed(): void
+}
+
+const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
+const JOIN_TIMEOUT_MS = 15_000
+
+/**
+ * Joins the room of one group, and converts its roster into the form that the topology machine
+ * needs.
+ */
+export class GroupRoom {
+  readonly name: string
+  state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
+  readonly #host: FeatureHost
+  readonly #isTemporary: boolean
+  readonly #room: Meeting
+  /** All members, including this client, keyed by peer. Join times use the edge's clock. */
+  readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
+  readonly #changed: () => void
+  #traits: Traits
+  /** How far this client's clock is ahead of the edge's. */
+  #clockOffsetMs: number | undefined
+
+  constructor(host: FeatureHost, { name, isTemporary, traits, changed }: GroupOptions) {
+    this.name = name
+    this.#host = host
+    this.#isTemporary = isTemporary
+    this.#traits = traits
+    this.#changed = oncePerMicrotask(changed)
+    this.#room = meet(host, name, {
+      metadata: this.#encodeMetadata(),
+      joinTimeoutMs: JOIN_TIMEOUT_MS,
+      accept: async (member) => this.#recordMember(member),
+      joined: () => this.#setState('joined'),
+      interrupted: (isInterrupted) => this.#setState(isInterrupted ? 'interrupted' : 'joined'),
+      memberLeft: (member) => {
+        if (this.#members.delete(toEndpointKey(member))) {
+          this.#changed()
+        }
+      },
+      closed: () => this.#setState('closed'),
+    })
+  }
+
+  /**
+   * The permanent members of the group. The list includes this client if this is its home group.
+   */
+  get permanentMembers(): readonly OverlayMember[] {
+    return [...this.#members]
+      .filter(([, { isTemporary }]) => !isTemporary)
+      .map(([peer]) => this.member(peer) as OverlayMember)
+  }
+
+  /** Returns a member, with its join time converted to this client's clock. */
+  member(peer: string): OverlayMember | undefined {
+    const member = this.#members.get(peer)
+    if (member === undefined) {
+      return undefined
+    }
+
+    // Our own traits may be newer than our entry in the roster.
+    const ownTraits = peer === toEndpointKey(this.#host.self) ? this.#traits : undefined
+    const joinedAtMs = member.joinedAtMs + (this.#clockOffsetMs ?? 0)
+    return { ...member, ...ownTraits, joinedAtMs }
+  }
+
+  /** Updates our roster entry, unless its bytes would stay the same. */
+  publishTraits(traits: Traits): void {
+    const before = this.#encodeMetadata().join()
+    this.#traits = traits
+
+    if (this.#encodeMetadata().join() === before) {
+      return
+    }
+
+    this.#room.describe(this.#encodeMetadata())
+    this.#changed()
+  }
+
+  connect(endpoint: Endpoint): void {
+    this.#room.connect(endpoint)
+  }
+
+  leave(): void {
+    this.#room.leave()
+  }
+
+  #setState(state: GroupRoom['state']): void {
+    this.state = state
+    this.#changed()
+  }
+
+  /** Records a roster entry. Returns true if it is a valid entry of another peer. */
+  #recordMember(entry: KnownMember): boolean {
+    const origin = readOrigin(entry.metadata)
+    if (origin === undefined) {
+      return false
+    }
+
+    const { self } = this.#host
+    const isOwn = isOwnEntry(entry) && entry.id === self.id
+    const joinedAtMs = origin.joinedAtSeconds * 1_000
+
+    // Our own entry dates our join on the edge's clock. Entries reach us with a delay, so the
+    // smallest difference is the best estimate.
+    if (isOwn) {
+      this.#clockOffsetMs = Math.min(
+        this.#clockOffsetMs ?? Number.POSITIVE_INFINITY,
+        nowMs() - joinedAtMs,
+      )
+    }
+
+    const has = (flag: number) => ((entry.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
+    const peer = toEndpointKey(isOwn ? self : entry)
+    this.#members.set(peer, {
+      peer,
+      cell: origin.cell,
+      network: origin.network,
+      joinedAtMs,
+      isRelayPeer: has(FLAG.relayPeer),
+      isReachable: has(FLAG.reachable),
+      isServer: has(FLAG.server),
+      isTemporary: has(FLAG.temporary),
+      placement: tryDecode(placementCodec, entry.metadata.subarray(ORIGIN_BYTES + 1)),
+    })
+
+    this.#changed()
+    return !isOwn
+  }
+
+  #encodeMetadata(): Uint8Array {
+    const { isRelayPeer, isReachable, isServer, placement } = this.#traits
+    const flags =
+      (isRelayPeer ? FLAG.relayPeer : 0) |
+      (isReachable ? FLAG.reachable : 0) |
+      (isServer ? FLAG.server : 0) |
+      (this.#isTemporary ? FLAG.temporary : 0)
+    const placementBytes = placement === undefined ? [] : encode(placementCodec, placement)
+
+    return Uint8Array.of(flags, ...placementBytes)
+  }
+}

@@ -1,0 +1,104 @@
+// A group is a hidden room in which the peers of an overlay meet. Every member derives the same
+// roles from its roster, without coordination.
+//
+// A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
+// *leaves*. A *relay peer* is one that forwards messages for others.
+
+import { MINUTE_MS } from '../../core/base/units.ts'
+import { parseEndpointKey } from '../frames.ts'
+import type { ConnectionSettings } from '../settings.ts'
+import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
+import type { OverlayMember, Role } from './types.ts'
+
+/**
+ * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by
+ * join time. The oldest become supernodes, and the next oldest become hubs.
+ */
+const SUPER_FRACTION = 0.1
+const HUB_FRACTION = 0.2
+/**
+ * A large overlay becomes a star if this fraction of a group is reachable and has been a member for
+ * `STABLE_AGE_MS`.
+ */
+const STABLE_FRACTION = 0.05
+const STABLE_AGE_MS = 10 * MINUTE_MS
+
+/**
+ * Machines that share a roster also share its `Group`, which saves most of the sorting in large
+ * simulations.
+ */
+const groups = new WeakMap<readonly OverlayMember[], Group>()
+
+/** Derives the roles, number of networks and stability of a group from its roster. */
+export class Group {
+  readonly members: readonly OverlayMember[]
+  /** The number of different networks that the members connect from. */
+  readonly networks: number
+  /** The members that can become supernodes or hubs, oldest first. */
+  readonly #eligible: readonly OverlayMember[]
+  #ranking:
+    | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
+    | undefined
+  #clustering: { readonly key: string; readonly clusters: ReadonlyMap<string, Cluster> } | undefined
+
+  private constructor(members: readonly OverlayMember[]) {
+    this.members = members
+    this.networks = new Set(members.map(({ network }) => network)).size
+    this.#eligible = members
+      .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
+      .sort(byJoinTime)
+  }
+
+  /** Returns the cached group for a roster, which must not be modified afterwards. */
+  static of(members: readonly OverlayMember[]): Group {
+    const group = groups.get(members) ?? new Group(members)
+    groups.set(members, group)
+    return group
+  }
+
+  roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
+    const rank = this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY
+    const fraction = rank / this.members.length
+    if (fraction < SUPER_FRACTION) {
+      return 'super'
+    }
+
+    return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
+  }
+
+  /**
+   * Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so
+   * they are not eligible as hubs.
+   */
+  clusters(settings: ConnectionSettings, isStar: boolean): ReadonlyMap<string, Cluster> {
+    const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
+    const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
+    if (this.#clustering?.key !== key) {
+      const ranked = [...this.#ranks(supernodes).keys()].filter(
+        (peer) => !isStar || this.roleOf(peer, settings) !== 'super',
+      )
+      this.#clustering = { key, clusters: findClusters(this.members, ranked, settings) }
+    }
+
+    return this.#clustering.clusters
+  }
+
+  /** Returns true if enough eligible members have stayed long enough to serve as supernodes. */
+  isStable(nowMs: number): boolean {
+    const requiredCount = Math.max(1, Math.ceil(this.members.length * STABLE_FRACTION))
+    const youngest = this.#eligible[requiredCount - 1]
+    return youngest !== undefined && nowMs - youngest.joinedAtMs >= STABLE_AGE_MS
+  }
+
+  /** Ranks the eligible members: first the preferred `supernodes`, and then the oldest. */
+  #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
+    if (this.#ranking?.supernodes !== supernodes) {
+      const listed = new Set(supernodes)
+      const order = ({ peer }: OverlayMember) => (listed.has(parseEndpointKey(peer).id) ? 0 : 1)
+      const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
+      this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
+    }
+
+    return this.#ranking.ranks
+  }
+}

@@ -1,0 +1,69 @@
+import type { Coordinate } from '../frames.ts'
+import { shouldBeHub } from './clusters.ts'
+import { coordinateAt, movedMs, refine } from './coordinates.ts'
+import type { Slots } from './slots.ts'
+import type { TopologyConfig, TopologyEffect } from './types.ts'
+
+/**
+ * A peer publishes a new coordinate only after it has moved this far, because the edge forwards
+ * each placement to the whole group.
+ */
+const REPUBLISH_MS = 10
+
+export class OwnPlacement {
+  readonly #config: TopologyConfig
+  readonly #slots: Slots
+  /** Our latest coordinate, which may be newer than the published one. */
+  #coordinate: Coordinate | undefined
+
+  constructor(config: TopologyConfig, slots: Slots) {
+    this.#config = config
+    this.#slots = slots
+  }
+
+  /**
+   * Refines our coordinate and decides whether we are a hub. The returned effects send the
+   * coordinate to our neighbours, and publish the placement if it has changed noticeably.
+   */
+  update(): TopologyEffect[] {
+    const { settings, random } = this.#config
+    const { self, joined, cluster } = this.#slots
+    const before = self.placement
+
+    // If clusters have been turned off, we withdraw the placement that we published.
+    if (settings.clusters === 'off') {
+      return before === undefined ? [] : [{ kind: 'place', placement: undefined }]
+    }
+
+    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
+      roundTripMs === undefined
+        ? []
+        : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
+    )
+
+    if (samples.length === 0) {
+      return []
+    }
+
+    const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
+    this.#coordinate = coordinate
+
+    const toNeighbours = joined.map(
+      ({ member }): TopologyEffect => ({
+        kind: 'send',
+        peer: member.peer,
+        message: { kind: 'coordinate', coordinate },
+      }),
+    )
+
+    const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
+    const loadPercent = isHub ? this.#slots.loadPercent : 0
+    const hasMoved = before === undefined || movedMs(before.coordinate, coordinate) >= REPUBLISH_MS
+    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) {
+      return toNeighbours
+    }
+
+    const placement = { coordinate: hasMoved ? coordinate : before.coordinate, isHub, loadPercent }
+    return [...toNeighbours, { kind: 'place', placement }]
+  }
+}

@@ -1,0 +1,61 @@
+// Chooses the shape of an overlay. In a small one everyone links to everyone (`complete`), and in a
+// medium one to a few neighbours (`regular`). A large one is a `star` around supernodes if enough
+// peers are stable, and otherwise `random`.
+
+import { MINUTE_MS } from '../../core/base/units.ts'
+import type { Shape } from './types.ts'
+
+/** The sizes at which a growing overlay changes its shape. */
+const REGULAR_FROM = 10
+const LARGE_FROM = 100
+/**
+ * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
+ * threshold.
+ */
+const SHRINK_AT = 0.8
+const SHAPE_DELAY_MS = MINUTE_MS
+
+/**
+ * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being
+ * rebuilt repeatedly while the size hovers around a threshold.
+ */
+export class ShapeChoice {
+  /** Undefined until the overlay's size is known. */
+  shape: Shape | undefined
+  #changeAtMs: number | undefined
+
+  get wakeAtMs(): number | undefined {
+    return this.#changeAtMs
+  }
+
+  update(size: number, isStable: boolean, nowMs: number): void {
+    const next = this.#fittingShape(size, isStable)
+    if (next === this.shape) {
+      this.#changeAtMs = undefined
+      return
+    }
+
+    // The first shape applies at once. A later change must stay due for `SHAPE_DELAY_MS`.
+    this.#changeAtMs ??= this.shape === undefined ? nowMs : nowMs + SHAPE_DELAY_MS
+
+    if (nowMs < this.#changeAtMs) {
+      return
+    }
+
+    this.shape = next
+    this.#changeAtMs = undefined
+  }
+
+  #fittingShape(size: number, isStable: boolean): Shape {
+    const reaches = (threshold: number, wasAbove: boolean) =>
+      wasAbove ? size > threshold * SHRINK_AT : size >= threshold
+
+    const wasLarge = this.shape === 'star' || this.shape === 'random'
+    if (reaches(LARGE_FROM, wasLarge)) {
+      return isStable ? 'star' : 'random'
+    }
+
+    const wasAtLeastRegular = wasLarge || this.shape === 'regular'
+    return reaches(REGULAR_FROM, wasAtLeastRegular) ? 'regular' : 'complete'
+  }
+}

@@ -1,0 +1,114 @@
+// Offers messages to a subscriber's neighbours. Most neighbours get every message from the relay,
+// so they are only told its id, in a batch called a *heartbeat*. The whole message is pushed to
+// neighbours that have asked for that (`wantsBodies`), and to all of them if it is *unrelayed*,
+// which means that the relay may not distribute it.
+
+import type { Random } from '../../core/base/machine-interface.ts'
+import { NEVER } from '../../core/base/units.ts'
+import { idFrames } from '../frames.ts'
+import type { TopicMessage } from '../message.ts'
+import type { GossipSettings } from './limits.ts'
+import type { MessageStore } from './store.ts'
+import type { Emit, Neighbour } from './types.ts'
+
+interface Ports {
+  readonly settings: GossipSettings
+  readonly random: Random
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly store: MessageStore
+  readonly emit: Emit
+}
+
+interface ForwardOptions {
+  readonly isUnrelayed: boolean
+  /** True if a neighbour delivered the message before our relay did. */
+  readonly isRepair: boolean
+}
+
+export class Forwarder {
+  /** When the next heartbeat is due. */
+  wakeAtMs = NEVER
+  readonly #ports: Ports
+  /** The ids for the next heartbeat, each with the neighbours that already have the message. */
+  #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  /** Pushes or announces a verified message to every neighbour except the one that it came from. */
+  forward(
+    from: string,
+    message: TopicMessage,
+    { isUnrelayed, isRepair }: ForwardOptions,
+    nowMs: number,
+  ): void {
+    const { settings, random, neighbours, store, emit } = this.#ports
+
+    const skipped = [from]
+    for (const [to, { wantsBodies }] of neighbours) {
+      const needsBody = wantsBodies || isUnrelayed
+      if (to === from || !needsBody) {
+        continue
+      }
+
+      skipped.push(to)
+      emit({ kind: 'send', to, frames: [{ kind: isUnrelayed ? 'unrelayed' : 'message', message }] })
+    }
+
+    // Only reliable messages are announced, and cached for the neighbours that then request them.
+    if (!message.isReliable) {
+      return
+    }
+
+    store.cache(message)
+    this.#unannounced.push({ id: message.id, skipped })
+
+    // If our relay missed the message, our neighbours' relays may have too, so we announce the
+    // message without waiting for the heartbeat.
+    const delayMs = isRepair ? 0 : random() * settings.heartbeatMs
+    const isHeartbeatScheduled = this.wakeAtMs !== NEVER
+    if (isRepair || !isHeartbeatScheduled) {
+      this.wakeAtMs = nowMs + delayMs
+    }
+  }
+
+  /**
+   * Caches one of our own messages. With `as`, all neighbours are sent it in a frame of that kind.
+   * Otherwise it goes only to those that want bodies, and only the first time.
+   */
+  shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
+    const { neighbours, store, emit } = this.#ports
+    const isNew = message.isReliable && store.cache(message)
+
+    for (const [to, { wantsBodies }] of neighbours) {
+      if (as !== undefined || (isNew && wantsBodies)) {
+        emit({ kind: 'send', to, frames: [{ kind: as ?? 'message', message }] })
+      }
+    }
+  }
+
+  /** Sends the heartbeat if it is due. */
+  wake(nowMs: number): void {
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
+    const unannounced = this.#unannounced
+    this.#unannounced = []
+    this.wakeAtMs = NEVER
+
+    for (const to of this.#ports.neighbours.keys()) {
+      const ids: string[] = []
+      for (const { id, skipped } of unannounced) {
+        if (!skipped.includes(to)) {
+          ids.push(id)
+        }
+      }
+
+      if (ids.length > 0) {
+        this.#ports.emit({ kind: 'send', to, frames: idFrames('have', ids) })
+      }
+    }
+  }
+}

@@ -1,0 +1,79 @@
+// Tests a subscriber's neighbours from time to time, by requesting a message that it already has.
+// While the relay works, we need nothing from them, and would otherwise not notice that they drop
+// messages until an outage.
+
+import type { Random } from '../../core/base/machine-interface.ts'
+import { NEVER } from '../../core/base/units.ts'
+import type { TopicMessage } from '../message.ts'
+import type { GossipSettings } from './limits.ts'
+import type { MessageStore } from './store.ts'
+import type { Neighbour } from './types.ts'
+import type { Wants } from './wants.ts'
+
+/**
+ * A probe tests our neighbours by requesting a message that we already have. It uses a message of
+ * at most `bytesMax` bytes, and waits `afterMs` so that the neighbours have received it too.
+ */
+const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
+
+interface Ports {
+  readonly settings: GossipSettings
+  readonly random: Random
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly store: MessageStore
+  readonly wants: Wants
+}
+
+export class Prober {
+  readonly #ports: Ports
+  /** The message that we are going to request, and when. */
+  #planned: { readonly id: string; readonly atMs: number } | undefined
+  /** The first suitable message after this time is used for the next probe. */
+  #nextAtMs = NEVER
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  get wakeAtMs(): number {
+    return this.#planned?.atMs ?? NEVER
+  }
+
+  /** The first probe has a random delay, so that the subscribers do not all probe at once. */
+  start(nowMs: number): void {
+    const { random, settings } = this.#ports
+    this.#nextAtMs = nowMs + random() * settings.probeMs
+  }
+
+  /**
+   * Schedules a probe with this verified message, if one is due. Peers that do not forward messages
+   * also probe, because their few neighbours may all be dropping messages.
+   */
+  consider(message: TopicMessage, nowMs: number): void {
+    const isSuitable = message.isReliable && message.bytes.length <= PROBE.bytesMax
+    if (nowMs < this.#nextAtMs || !isSuitable) {
+      return
+    }
+
+    // The message is cached so that the replies can be compared with it.
+    this.#ports.store.cache(message)
+    this.#planned = { id: message.id, atMs: nowMs + PROBE.afterMs }
+    this.#nextAtMs = nowMs + this.#ports.settings.probeMs
+  }
+
+  /** Requests the message from each forwarding neighbour that has been linked for long enough. */
+  wake(nowMs: number): void {
+    const planned = this.#planned
+    if (planned === undefined || nowMs < planned.atMs) {
+      return
+    }
+
+    for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#ports.neighbours) {
+      if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
+        this.#ports.wants.request(neighbour, [planned.id], nowMs)
+      }
+    }
+
+    this.#planned = undefined
+  }
+}

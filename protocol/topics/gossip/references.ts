@@ -1,0 +1,86 @@
+// Follows the two ids by which a verified message can refer to others.
+//
+// The *predecessor* is its publisher's previous reliable message. If we have not seen that one,
+// there is a gap. The *original* id is present if the publisher had to sign the message again with
+// a new timestamp (to *redate* it), which changed its id. We may have delivered it under the old
+// one.
+
+import { BoundedMap } from '../../core/base/bounded-map.ts'
+import {
+  messageSession,
+  type PublisherKey,
+  readOriginalId,
+  readPreviousId,
+  type TopicMessage,
+} from '../message.ts'
+import type { Continuity } from './continuity.ts'
+import type { EdgeClock } from './edge-clock.ts'
+import type { PublisherKeys } from './publisher-keys.ts'
+import type { MessageStore } from './store.ts'
+
+/** How many of the messages that were dated again are remembered by their original id. */
+const REDATED_IDS_MAX = 4_096
+
+interface Ports {
+  readonly clock: EdgeClock
+  readonly store: MessageStore
+  readonly publisherKeys: PublisherKeys
+  readonly continuity: Continuity
+}
+
+export class References {
+  readonly #ports: Ports
+  /**
+   * The original ids of redated messages. Each entry includes the publisher, who could otherwise
+   * suppress the messages of others.
+   */
+  readonly #redatedIds = new BoundedMap<string, true>(REDATED_IDS_MAX)
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  /** Returns false if we may already have delivered the message with another timestamp. */
+  trackOriginal({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
+    const { store, publisherKeys, continuity } = this.#ports
+    const originalId = readOriginalId(message)
+
+    // A redated copy came first. This is either the original, or yet another copy.
+    if (this.#redatedIds.has(`${peer} ${originalId ?? message.id}`)) {
+      return false
+    }
+
+    if (originalId === undefined) {
+      return true
+    }
+
+    this.#redatedIds.set(`${peer} ${originalId}`, true)
+
+    // This copy fills the gap that the original left, provided that both have the same publisher.
+    if (publisherKeys.get(messageSession(originalId))?.peer === peer) {
+      continuity.found(originalId)
+    }
+
+    if (!store.has(originalId)) {
+      return true
+    }
+
+    // The original may be too old for us to be sure that we delivered it. We then report a loss,
+    // because a message must never be delivered twice.
+    if (!store.hasCertainly(originalId)) {
+      continuity.lost(nowMs)
+    }
+
+    return false
+  }
+
+  /** Reports a gap if we have seen neither the message's predecessor nor a redated copy of it. */
+  checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
+    const { clock, store, continuity } = this.#ports
+    const id = readPreviousId(message)
+
+    if (id !== undefined && !store.has(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
+      continuity.skipped(id, clock.sentAtMs(id, nowMs), nowMs)
+    }
+  }
+}

@@ -1,0 +1,171 @@
+// Makes a relay object's calls to the other objects of its topic. A call carries messages, and
+// always the subscriber counts.
+//
+// If a call with reliable messages fails, the subscribers behind that object have missed them. We
+// then keep trying to send it a *loss notice*, which makes it tell them so.
+
+import type { BoundedMap } from '../../core/base/bounded-map.ts'
+import type { ReplayLog } from './replay-log.ts'
+import type { Tree } from './tree.ts'
+import type { KnownPublisherKey, QueuedMessage, RelayCall, RelayInput } from './types.ts'
+
+/** Interval between attempts to notify another object that messages for it were lost. */
+const LOSS_NOTICE_EVERY_MS = 5_000
+
+/** Returns true if subscribers would miss something if this call failed. */
+function mustArrive({ hasLost, messages }: RelayCall): boolean {
+  return hasLost || messages.some(({ isReliable }) => isReliable)
+}
+
+interface OutgoingCallsOptions {
+  readonly tree: Tree
+  readonly log: ReplayLog
+  readonly publisherKeys: BoundedMap<string, KnownPublisherKey>
+  readonly emit: (to: string, call: RelayCall) => void
+}
+
+export class OutgoingCalls {
+  readonly #tree: Tree
+  readonly #log: ReplayLog
+  readonly #publisherKeys: BoundedMap<string, KnownPublisherKey>
+  readonly #emit: (to: string, call: RelayCall) => void
+  /** Children that still have to be sent our replay log. */
+  readonly #newChildren = new Set<string>()
+  /** The objects that still need a loss notice, each with the time of our next attempt. */
+  readonly #lossNotices = new Map<string, number>()
+  /** The number of pending calls whose failure would lose messages. */
+  #openCalls = 0
+
+  constructor({ tree, log, publisherKeys, emit }: OutgoingCallsOptions) {
+    this.#tree = tree
+    this.#log = log
+    this.#publisherKeys = publisherKeys
+    this.#emit = emit
+  }
+
+  get hasOpenCalls(): boolean {
+    return this.#openCalls > 0
+  }
+
+  get hasLossNotices(): boolean {
+    return this.#lossNotices.size > 0
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.hasLossNotices ? Math.min(...this.#lossNotices.values()) : undefined
+  }
+
+  /** Plans to send our replay log to a child that is getting its first subscriber. */
+  addNewChild(node: string): void {
+    this.#newChildren.add(node)
+  }
+
+  addLossNotice(node: string, nowMs: number): void {
+    this.#lossNotices.set(node, nowMs)
+  }
+
+  /** Records the counts in a reply. A call that has failed has no `tally`. */
+  onReply(
+    { from, call, tally }: Extract<RelayInput<unknown>, { kind: 'reply' }>,
+    nowMs: number,
+  ): void {
+    if (mustArrive(call)) {
+      this.#openCalls--
+    }
+
+    if (tally !== undefined) {
+      return this.#tree.update(from, tally, nowMs)
+    }
+
+    this.#tree.callFailed(from)
+
+    if (mustArrive(call) && !this.#lossNotices.has(from)) {
+      this.#lossNotices.set(from, nowMs + LOSS_NOTICE_EVERY_MS)
+    }
+  }
+
+  /**
+   * Forwards queued messages, counts and loss notices to other objects. Returns the number of calls
+   * made.
+   */
+  send(queue: readonly QueuedMessage[], cause: RelayInput<unknown>, nowMs: number): number {
+    const batches = this.#planCalls(queue, cause, nowMs)
+    for (const [to, batch] of batches) {
+      this.#call(to, batch, nowMs)
+    }
+
+    return batches.size
+  }
+
+  /** Returns the objects to call, each with its messages. Some calls carry no messages. */
+  #planCalls(
+    queue: readonly QueuedMessage[],
+    cause: RelayInput<unknown>,
+    nowMs: number,
+  ): Map<string, QueuedMessage[]> {
+    const batches = new Map<string, QueuedMessage[]>()
+    const planCall = (node: string) => {
+      const batch = batches.get(node) ?? []
+      batches.set(node, batch)
+      return batch
+    }
+
+    for (const queued of queue) {
+      for (const node of this.#tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
+        planCall(node).push(queued)
+      }
+    }
+
+    // An object that has just called us needs no separate call, because our reply carries the
+    // subscriber count. After a failed call, we wait for a later event before we send counts again.
+    const hasFailed = cause.kind === 'reply' && cause.tally === undefined
+    const caller = cause.kind === 'call' ? cause.call.from : undefined
+    const outdated = hasFailed ? [] : this.#tree.outdated(nowMs)
+    for (const node of outdated) {
+      if (node !== caller) {
+        planCall(node)
+      }
+    }
+
+    for (const [node, atMs] of this.#lossNotices) {
+      if (atMs <= nowMs) {
+        planCall(node)
+      }
+    }
+
+    for (const node of this.#newChildren) {
+      planCall(node)
+    }
+
+    return batches
+  }
+
+  /** Calls one object with its messages, their keys, our counts, and any notice that is pending. */
+  #call(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
+    // A new child also gets our replay log, and the keys of the messages in it.
+    const isNewChild = this.#newChildren.delete(to)
+    const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
+    const logged = isNewChild ? this.#log.since(0, nowMs) : []
+    const publisherKeys = new Set([
+      ...logged.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
+      ...batch.map(({ known }) => known.publisherKey),
+    ])
+
+    const messages = batch.map(({ message }) => message)
+    const call = {
+      ...this.#tree.tallyFor(to, nowMs),
+      from: this.#tree.node,
+      messages,
+      publisherKeys: [...publisherKeys],
+      mustMerge: messages.length > 0 && to === this.#tree.childToMerge(nowMs),
+      hasLost: this.#lossNotices.delete(to),
+      log,
+    }
+
+    if (mustArrive(call)) {
+      this.#openCalls++
+    }
+
+    this.#emit(to, call)
+  }
+}

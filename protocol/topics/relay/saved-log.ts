@@ -1,0 +1,89 @@
+// Lets the newest part of a relay object's replay log survive hibernation. The log is saved in the
+// *attachment* of one socket, which Cloudflare keeps while the object sleeps. Unlike a write to
+// storage, that costs nothing.
+
+import type { BoundedMap } from '../../core/base/bounded-map.ts'
+import type { PublisherKey } from '../message.ts'
+import type { ReplayLog } from './replay-log.ts'
+import type { KnownPublisherKey, RelayEffect, Subscriber } from './types.ts'
+
+/**
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the keys
+ * of the log's publishers need the rest.
+ */
+export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
+/**
+ * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber
+ * emits `missed` if it needs a key that did not fit.
+ */
+const ATTACHED_BYTES_MAX = 15 * 1_024
+/** What the parsed fields of a publisher key add to its size in an attachment. */
+const ATTACHED_KEY_FIELDS_BYTES = 160
+
+export class SavedLog<Socket> {
+  /** The socket whose attachment carries the log. If it closes, another one takes over. */
+  holder: Socket | undefined
+  /** True if the log, or the keys that its messages need, have changed since the last save. */
+  isOutdated = false
+  readonly #log: ReplayLog
+  readonly #subscribers: ReadonlyMap<Socket, Subscriber>
+  readonly #publisherKeys: BoundedMap<string, KnownPublisherKey>
+
+  constructor(
+    log: ReplayLog,
+    subscribers: ReadonlyMap<Socket, Subscriber>,
+    publisherKeys: BoundedMap<string, KnownPublisherKey>,
+  ) {
+    this.#log = log
+    this.#subscribers = subscribers
+    this.#publisherKeys = publisherKeys
+  }
+
+  /** Returns the effect that saves the log, unless the saved copy is current or we have no socket. */
+  save(nowMs: number): RelayEffect<Socket> | undefined {
+    const hasHolder = this.holder !== undefined && this.#subscribers.has(this.holder)
+    if (hasHolder && !this.isOutdated) {
+      return undefined
+    }
+
+    const socket = hasHolder ? this.holder : this.#subscribers.keys().next().value
+    if (socket === undefined) {
+      return undefined
+    }
+
+    const subscriber = this.#subscribers.get(socket) as Subscriber
+    subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+
+    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + ATTACHED_KEY_FIELDS_BYTES
+    const freeBytes = ATTACHED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
+    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
+
+    this.holder = socket
+    this.isOutdated = false
+
+    return { kind: 'save', socket, subscriber }
+  }
+
+  /**
+   * Returns the keys of recent publishers that are not connected to this object. These keys are
+   * saved with the log, so that subscribers can still verify a replay after the object has
+   * hibernated.
+   */
+  #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
+    const newestFirst = this.#log.since(0, nowMs).reverse()
+    const absent = new Set(newestFirst.map(({ session }) => session))
+    for (const { publisherKey } of this.#subscribers.values()) {
+      absent.delete(publisherKey?.session ?? '')
+    }
+
+    const publisherKeys = [...absent].flatMap(
+      (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
+    )
+
+    let freeBytes = bytesMax
+    return publisherKeys.filter(({ bytes }) => {
+      freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
+      return freeBytes >= 0
+    })
+  }
+}
