@@ -108,7 +108,7 @@ class Recovery implements ObjectPart {
     }
   }
 
-  /** Tells the Worker what state a restart has left, after making sure that the catalog lists us. */
+  /** Tells the Worker what state a restart has left, and makes sure that the catalog lists us. */
   async #confirm(): Promise<string | undefined> {
     const { storage } = this.#ctx
     const isListed = await this.#entry.renew()

@@ -14,7 +14,7 @@ export class PooledLink {
   state: 'waiting' | 'connecting' | 'up' | 'suspected'
   /** When the connection attempt began. */
   connectingSinceMs: number
-  /** When we last received something from the peer. It is meaningful only while the link is open. */
+  /** When we last received something from the peer. It counts only while the link is open. */
   receivedAtMs: number
   /** When we first saw the link open, or `NEVER` until then. */
   openedAtMs = NEVER

@@ -107,10 +107,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #log = new ReplayLog(NEVER)
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
-  /**
-   * True while a crash of this object could go unnoticed by others. It is stored in the row (rule
-   * 6).
-   */
+  /** Stored in the row, so that the object can detect its own crash (rule 6). */
   #isActive: boolean
   /** True from a start that looks like a crash until the first input. */
   #hasCrashed: boolean
@@ -221,10 +218,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#effects.push(save)
     }
 
-    // The row comes first among the effects, so that it is stored before anything is sent.
+    // An active object stays so until it has neither subscribers nor anything left to send.
     const isForwarding = this.#isActive && (this.#queue.length > 0 || this.#calls.hasOpenCalls)
     this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
 
+    // The row comes first among the effects, so that it is stored before anything is sent.
     const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) {
       this.#effects.unshift({ kind: 'store', ...row })

@@ -39,7 +39,7 @@ export class SavedLog<Socket> {
     this.#publisherKeys = publisherKeys
   }
 
-  /** Returns the effect that saves the log, unless the saved copy is current or we have no socket. */
+  /** Returns the effect that saves the log, unless the copy is current or we have no socket. */
   save(nowMs: number): RelayEffect<Socket> | undefined {
     const hasHolder = this.holder !== undefined && this.#subscribers.has(this.holder)
     if (hasHolder && !this.isOutdated) {
