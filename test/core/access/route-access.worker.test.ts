@@ -22,7 +22,10 @@ import { checkAccess } from '../../../workers/core/access/route-access.ts'
 import { isAdminToken } from '../../../workers/core/admin-token.ts'
 import type { Edge, EdgeContext, Env, Route, RouteAccess } from '../../../workers/core/feature.ts'
 import { settings } from '../../../workers/core/settings/settings.ts'
+import { allowLimitOverrides } from '../../support/limit-overrides.ts'
 import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'
+
+allowLimitOverrides()
 
 type Variables = Edge['Variables']
 
