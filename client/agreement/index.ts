@@ -5,27 +5,25 @@ import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
-import { configure } from '../connections/index.ts'
 import {
-  type ApplicationRoom,
   checkOptions,
   type FeatureHost,
   getApplicationRoom,
   getFeatureHost,
   type Handle,
-  meet,
   oncePer,
   oncePerMicrotask,
   openHandle,
   type Room,
   type Waypost,
 } from '../core/index.ts'
-import { getEdges, getLinks, openSuite, subtleFor } from '../core/internals.ts'
+import { getLinks, openSuite, subtleFor } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembership, checkVoterCount } from './members.ts'
-import { OpenAgreement, type Scope } from './open-agreement.ts'
-import { isPeerList, toProposal } from './proposals.ts'
+import { OpenAgreement } from './open-agreement.ts'
+import { toProposal } from './proposals.ts'
+import { networkScope, roomScope } from './scope.ts'
 
 export { type AgreementAccess, getAgreementAccess } from './access.ts'
 export type {
@@ -57,6 +55,7 @@ export async function openAgreement<Value = unknown>(
   const untypedOptions = options as AgreementOptions
   checkAgreementOptions(untypedOptions)
 
+  // Only the client has a `join` method. Anything else must be a room.
   const isClient = typeof (target as Waypost | undefined)?.join === 'function'
   const room = isClient ? undefined : (target as AnyRoom)
   const access = isClient ? undefined : getApplicationRoom(target as AnyRoom, 'openAgreement')
@@ -98,6 +97,7 @@ export async function openAgreement<Value = unknown>(
       const api = await agreement.api(untypedOptions, handle)
       accessByHandle.set(api, agreement.access())
 
+      // Each number is the position of the method's options among its arguments.
       return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
     },
   }) as Promise<Agreement<Value>>
@@ -153,6 +153,7 @@ function checkAgreementOptions(options: AgreementOptions): void {
   }
 }
 
+/** An id is a SHA-256 hash in base64url. */
 function checkId(what: string, id: unknown): void {
   if (typeof id !== 'string' || !/^[\w-]{43}$/.test(id)) {
     throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
@@ -177,42 +178,6 @@ async function derivePasswordTag(
 ): Promise<string> {
   const key = await roomPasswordKey(subtleFor('agreement passwords'), password, self.network, room)
   return passwordTag(suite.hash, key)
-}
-
-function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
-  return {
-    name: access.name,
-    endpoints: () => access.members,
-    requireSend: access.requireSend,
-    enforce({ key }, ledger) {
-      if (key.startsWith('ban/')) {
-        access.exclude(
-          ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
-        )
-      }
-    },
-  }
-}
-
-function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
-  getEdges(host).forgetRefusal()
-
-  // Joining needs no timeout of its own, because `openAgreement` has one.
-  const room = meet(host, NETWORK_ROOM)
-  return {
-    name: NETWORK_ROOM,
-    endpoints: () => room.members,
-    enforce({ key, value }) {
-      // The list is validated, because a modified client may have proposed an invalid one. With a
-      // valid list, `configure` can fail only if its code cannot be loaded.
-      if (key === 'supernodes') {
-        configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
-          host.report.failure('applying the supernodes'),
-        )
-      }
-    },
-    release: () => room.leave(),
-  }
 }
 
 /** Returns a client's open agreements, all of which get its messages and link changes. */

@@ -1,5 +1,9 @@
 // Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what
 // it has signed. Tasks run one at a time.
+//
+// Several tabs and devices can share one identity, but only one of them may sign its votes. The
+// ledger names the device, and among that device's tabs a storage lock picks one. The others only
+// follow the decisions.
 
 import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
@@ -76,9 +80,9 @@ export class RunningMember {
   /** The name of the device that holds this member's vote on the current decision. */
   #device: string | undefined
   /** The number of the last decision that was loaded from storage. */
-  #loaded = 0
+  #lastLoadedNumber = 0
   /** How many frames of each sender are waiting for verification. */
-  readonly #unchecked = new Map<string, number>()
+  readonly #uncheckedCounts = new Map<string, number>()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
@@ -91,7 +95,7 @@ export class RunningMember {
   /** False while we load the history, on which we could not have voted. */
   #isCaughtUp = false
   /** The number of the last decision on which we have voted. */
-  #votedOn = 0
+  #lastVotedNumber = 0
 
   constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
     this.#host = host
@@ -100,7 +104,7 @@ export class RunningMember {
     this.#commitRecord = this.#storage.commit
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
-    this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
+    this.#enqueue(() => this.#updateVotingDevice().then(() => this.#loadDecisions()))
 
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
     this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
@@ -112,7 +116,7 @@ export class RunningMember {
       this.#enqueue(async () => {
         this.#commitRecord = await this.#storage.fence('voting', owner.lostLock)
         await this.#loadDecisions()
-        await this.#restore()
+        await this.#startVoting()
       })
     }, owner.failed)
   }
@@ -127,36 +131,39 @@ export class RunningMember {
   }
 
   receive(from: string, bytes: Uint8Array): void {
+    // The limits apply only to peers. The edge sends the whole history in a burst.
     if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) {
       return this.#host.report.dropped('too-large')
     }
 
-    const waiting = this.#unchecked.get(from) ?? 0
+    const waiting = this.#uncheckedCounts.get(from) ?? 0
     if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#unchecked.set(from, waiting + 1)
+    this.#uncheckedCounts.set(from, waiting + 1)
     this.#enqueue(async () => {
-      const left = (this.#unchecked.get(from) ?? 1) - 1
+      const left = (this.#uncheckedCounts.get(from) ?? 1) - 1
       if (left === 0) {
-        this.#unchecked.delete(from)
+        this.#uncheckedCounts.delete(from)
       } else {
-        this.#unchecked.set(from, left)
+        this.#uncheckedCounts.set(from, left)
       }
 
       const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
+      // Votes on an earlier or later decision are normal, so they do not count as drops.
       if (message === 'other-number') {
         return
       }
 
-      if (typeof message === 'string') {
+      if (message === 'malformed' || message === 'forged') {
         return this.#host.report.dropped(message)
       }
 
       await this.#dispatch({ kind: 'message', from, message })
 
       if (message.kind === 'head' && from === EDGE) {
+        // `head` ends the edge's response to `sync`, and says which decision it is working on.
         this.#isCaughtUp ||= message.number <= this.machine.ledger.number
         this.#owner.report(message)
       }
@@ -171,6 +178,7 @@ export class RunningMember {
     this.#unlock?.()
   }
 
+  /** Runs the task after all earlier ones. Any failure stops this member for good. */
   #enqueue(task: () => Promise<void>): void {
     void this.#queue.run(async () => {
       if (this.#isClosed) {
@@ -187,7 +195,7 @@ export class RunningMember {
   }
 
   /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
-  async #restore(): Promise<void> {
+  async #startVoting(): Promise<void> {
     const device = this.#device
     if (!this.canVote || this.#unlock === undefined || device === undefined) {
       return
@@ -204,7 +212,7 @@ export class RunningMember {
 
     // A decision may have moved our vote to or from this device.
     if (device !== this.#device) {
-      await this.#restore()
+      await this.#startVoting()
     }
 
     this.#scheduleWake()
@@ -212,7 +220,12 @@ export class RunningMember {
 
   #scheduleWake(): void {
     const atMs = this.machine.wakeAtMs
-    if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) {
+    if (atMs === undefined) {
+      return
+    }
+
+    const wakesInTime = this.#alarm !== undefined && this.#alarm.atMs <= atMs
+    if (wakesInTime) {
       return
     }
 
@@ -229,7 +242,7 @@ export class RunningMember {
         return this.#send(effect.to, effect.message)
 
       case 'vote':
-        this.#votedOn = effect.ballot.number
+        this.#lastVotedNumber = effect.ballot.number
         return this.#vote(effect.to, effect.ballot)
 
       case 'save':
@@ -250,11 +263,12 @@ export class RunningMember {
 
       case 'decided': {
         const { certificate } = effect
+        // For the metrics, we count whether we voted on this decision.
         if (this.#isCaughtUp && this.isVoting) {
-          getConsensusCounts(this.#host).countBallot(this.#votedOn === certificate.number)
+          getConsensusCounts(this.#host).countBallot(this.#lastVotedNumber === certificate.number)
         }
 
-        const ready = Promise.all([this.#saveDecision(certificate), this.#beginDecision()])
+        const ready = Promise.all([this.#saveDecision(certificate), this.#updateVotingDevice()])
         return ready.then(() => this.#owner.report(effect))
       }
 
@@ -285,7 +299,7 @@ export class RunningMember {
   }
 
   /** Works out whether this device votes on the current decision. */
-  async #beginDecision(): Promise<void> {
+  async #updateVotingDevice(): Promise<void> {
     const { ledger, self } = this.machine
     const device = ledger.deviceOf(self)
     if (device !== this.#device) {
@@ -303,7 +317,7 @@ export class RunningMember {
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
-    if (this.#host.self.isPersistent && certificate.number > this.#loaded) {
+    if (this.#host.self.isPersistent && certificate.number > this.#lastLoadedNumber) {
       const key = `decisions/${certificate.number}`
       await this.#storage.commit(new Map([[key, encodeMessage(certificate)]]))
     }
@@ -321,7 +335,7 @@ export class RunningMember {
         return
       }
 
-      this.#loaded = message.number
+      this.#lastLoadedNumber = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
     }
   }

@@ -1,5 +1,8 @@
 // Turns the application's list of members into peer ids, and chooses the device that holds each
 // member's vote.
+//
+// All devices of a member share its key, so two of them could sign conflicting votes. A member list
+// therefore names one device for each *validator*, which is a member who votes.
 
 import { sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
@@ -59,6 +62,16 @@ function checkList(what: string, name: string, members: MemberList): void {
   }
 }
 
+/** The fields of a member list's proposal. */
+export interface ResolvedMembership {
+  /** The peer ids of all members. */
+  readonly value: readonly string[]
+  /** Empty if all members vote. */
+  readonly validators: readonly string[]
+  /** The device of each member who votes, in the same order. */
+  readonly devices: readonly string[]
+}
+
 interface MemberIds {
   readonly id: string
   /** The ids of the identities that this one has replaced. */
@@ -90,7 +103,8 @@ export async function areExactly(
     [id, ...previousIds].find((candidate) => peers.includes(candidate))
 
   const found = new Set(candidates.map(findListedId))
-  return !found.has(undefined) && found.size === peers.length
+  const areAllListed = !found.has(undefined)
+  return areAllListed && found.size === peers.length
 }
 
 /**
@@ -103,11 +117,12 @@ export async function resolveMembership(
   { members, validators }: Membership,
   others: readonly Endpoint[],
   ledger?: Ledger,
-) {
+): Promise<ResolvedMembership> {
   const presentDevices = new Map<string, string>(
     [...others, self].map(({ id, connectionId }) => [id, connectionId]),
   )
   const findLastDevice = async (peer: string) => {
+    // Only an edge with user accounts knows the devices of a member.
     const deviceId = edge.checksAccess ? await usersOf(waypost).lastDeviceOf(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
   }
@@ -117,6 +132,7 @@ export async function resolveMembership(
   }
 
   const memberIds = await toSortedIds(members)
+  // This is undefined if no validators have ever been named, in which case all members vote.
   const named = validators ? await toSortedIds(validators) : remainingValidators(memberIds, ledger)
   if (named?.length === 0 || named?.some((peer) => !memberIds.includes(peer))) {
     throw new RangeError('the validators must be one or more of the members')

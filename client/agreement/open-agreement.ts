@@ -1,7 +1,11 @@
 // An agreement that this client has open. This module loads the agreement from the edge or founds
 // it there, and implements the public API on top of the member machine.
+//
+// The *founding record* is the signed list of first members, whose hash is the agreement's id. The
+// edge sends it in the *welcome*, the first frame on the socket. *Validators* are the members who
+// vote.
 
-import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { isSignedFor, roomHash } from '../../protocol/agreement/crypto/signatures.ts'
 import {
   decodeVertex,
   EDGE_FRAME,
@@ -9,7 +13,6 @@ import {
   idBytes,
   type Welcome,
 } from '../../protocol/agreement/crypto/wire.ts'
-import { Epoch, type Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
@@ -33,8 +36,14 @@ import {
 } from '../core/index.ts'
 import { getLinks, lockLostError } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
+import {
+  hasFirstMembers,
+  isFoundedByEdge,
+  signFounding,
+  unexpectedAgreementError,
+} from './founding.ts'
 import { type MemberReport, RunningMember } from './member.ts'
-import { areExactly, checkMembership, isThisDevice, resolveMembership } from './members.ts'
+import { checkMembership, isThisDevice, resolveMembership } from './members.ts'
 import {
   checkProposal,
   formatPeers,
@@ -44,32 +53,14 @@ import {
   toDecision,
   toProposal,
 } from './proposals.ts'
-
-/** The room in which the members meet. */
-export interface Scope {
-  readonly name: string
-  /** A tag derived from the room's password. Empty if the room has no password. */
-  readonly tag: string
-  endpoints(): readonly Endpoint[]
-  /**
-   * Throws if this user has read-only access. A network's agreement needs no such check, because
-   * the edge never makes a read-only user a member.
-   */
-  requireSend?(): void
-  /**
-   * Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts
-   * the new list of supernodes.
-   */
-  enforce(decision: Decision, ledger: Ledger): void
-  /** Called when the agreement has closed. */
-  release?(): void
-}
+import type { Scope } from './scope.ts'
 
 /**
  * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
  * its own.
  */
 interface Claimant {
+  /** The agreement needs the feature's approval of this proposal. */
   asked(proposal: Proposal): void
   decided(decision: Decision): void
 }
@@ -88,13 +79,13 @@ export class OpenAgreement {
   readonly #opening = Promise.withResolvers<OpenAgreement>()
   readonly #resource: Resource<AgreementEvents>
   /** The newest decision for each key. */
-  readonly #newest = new Map<string, Decision>()
+  readonly #newestDecisions = new Map<string, Decision>()
   readonly #claimants = new Map<string, Claimant>()
   /** Undefined until we have the founding record. */
   #parts: Parts | undefined
   readonly #socketEvents = new SerialQueue()
   #isConnected = false
-  #isFull = false
+  #isEdgeFull = false
 
   constructor(
     host: FeatureHost,
@@ -118,28 +109,12 @@ export class OpenAgreement {
     })
   }
 
+  // ---- life cycle -------------------------------------------------------------------------------
+
   /** Resolves once all decisions stored at the edge have been verified. */
   start(): Promise<OpenAgreement> {
     this.edge.start()
     return this.#opening.promise
-  }
-
-  /** Handles a message from a link. It begins with the id of the agreement that it is for. */
-  receive(from: Endpoint, bytes: Uint8Array): void {
-    const member = this.#parts?.member
-    const agreementId = toBase64url(bytes.subarray(0, SIZES.hash))
-    if (agreementId !== member?.machine.ledger.founding.id) {
-      return
-    }
-
-    if (this.#voters.some(({ id }) => id === from.id)) {
-      member.receive(from.id, bytes.subarray(SIZES.hash))
-    }
-  }
-
-  /** Users without the `send` right receive the decisions, but do not vote. */
-  get #voters(): readonly Endpoint[] {
-    return this.#scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
   /** Works out which validators are missing, and updates the state and error of the handles. */
@@ -150,7 +125,8 @@ export class OpenAgreement {
     }
 
     const { epoch, edge } = member.machine.ledger
-    const reachable = this.#voters.filter(
+    // Through the edge, every member in the room is reachable. Without it, we need a link.
+    const reachable = this.#endpointsWithSendRight.filter(
       (endpoint) => this.#isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
     )
     const present = new Set<string>(reachable.map(({ id }) => id))
@@ -158,6 +134,7 @@ export class OpenAgreement {
       present.add(this.#host.self.id)
     }
 
+    // A network's agreement lists the edge as its validator until it has real members.
     member.missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edge)
 
     const hasQuorum = [...present].filter((peer) => epoch.isValidator(peer)).length >= epoch.quorum
@@ -182,28 +159,7 @@ export class OpenAgreement {
     return this.#resource.closed.aborted
   }
 
-  #setConnected(isConnected: boolean): void {
-    this.#isConnected = isConnected
-    this.#parts?.member.dispatch({ kind: 'edge', isConnected })
-    this.updateState()
-  }
-
-  /**
-   * Handles the socket's events strictly in order, even though checking a welcome is asynchronous.
-   */
-  #enqueue(task: () => unknown): void {
-    void this.#socketEvents.run(async () => {
-      if (this.#isClosed) {
-        return
-      }
-
-      try {
-        await task()
-      } catch (error) {
-        await this.#resource.end(error as WaypostError)
-      }
-    })
-  }
+  // ---- the socket to the edge -------------------------------------------------------------------
 
   #receiveFromEdge(bytes: Uint8Array): void {
     // Reconnecting after this refusal is pointless, because we would just resend the refused
@@ -229,14 +185,6 @@ export class OpenAgreement {
     this.#enqueue(() => this.#receiveWelcome(frame))
   }
 
-  #receiveBatch(messages: readonly Uint8Array[]): void {
-    if (this.#isConnected) {
-      for (const bytes of messages) {
-        this.#parts?.member.receive(EDGE, bytes)
-      }
-    }
-  }
-
   /** Founds the agreement if the edge has none. Otherwise checks that it is the one we expect. */
   async #receiveWelcome(welcome: Welcome): Promise<void> {
     const { suite, self } = this.#host
@@ -244,19 +192,14 @@ export class OpenAgreement {
     const room = await roomHash(suite.hash, agreementObjectName(self.network, name, tag))
     const expectedId = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
 
-    if (welcome.founding.length === 0 && expectedId === undefined) {
+    const isFounded = welcome.founding.length > 0
+    if (!isFounded && expectedId === undefined) {
       const { members = [self.id], validators } = this.#options
       const endpoints = this.#scope.endpoints()
       const list = await resolveMembership(this.#host, { members, validators }, endpoints)
-      const vertex = await signVertex(suite.hash, self.key, {
-        ...list,
-        agreement: room,
-        timeMs: Date.now(),
-        seen: 0,
-        key: 'founding',
-        value: [welcome.edge, ...list.value],
-      })
+      const vertex = await signFounding(this.#host, { room, edge: welcome.edge }, list)
 
+      // The edge answers with a second welcome, which holds whichever record arrived first.
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
 
@@ -264,7 +207,7 @@ export class OpenAgreement {
     const isExpected =
       founding?.key === 'founding' &&
       (expectedId === undefined || founding.id === expectedId) &&
-      (await this.#hasFirstMembers(founding, this.#options)) &&
+      (await hasFirstMembers(this.#host, founding, this.#options)) &&
       // The edge founds the network's agreement, and must not found any other.
       isFoundedByEdge(founding) === (name === NETWORK_ROOM) &&
       (await isSignedFor(suite, room, founding))
@@ -277,7 +220,9 @@ export class OpenAgreement {
       return this.#setConnected(true)
     }
 
-    const error = this.#unexpectedError(founding ? 'a different' : 'no')
+    // While we are still opening, that fails. If the agreement is already open, the edge has
+    // changed its record, and we carry on over direct links.
+    const error = unexpectedAgreementError(founding ? 'a different' : 'no', name)
     if (this.#parts === undefined) {
       throw error
     }
@@ -286,31 +231,65 @@ export class OpenAgreement {
     this.#resource.emit('problem', error, [])
   }
 
-  #unexpectedError(found: string): WaypostError {
-    const problem = `the edge has ${found} agreement for '${this.#scope.name}'`
-    return new WaypostError('unverified', problem, {
-      hint: 'Check `id`, `members` and `validators`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
-    })
+  #receiveBatch(messages: readonly Uint8Array[]): void {
+    if (this.#isConnected) {
+      for (const bytes of messages) {
+        this.#parts?.member.receive(EDGE, bytes)
+      }
+    }
+  }
+
+  #setConnected(isConnected: boolean): void {
+    this.#isConnected = isConnected
+    this.#parts?.member.dispatch({ kind: 'edge', isConnected })
+    this.updateState()
   }
 
   /**
-   * Checks that the agreement was founded with the expected members and validators. If a stranger
-   * had founded it as its only validator, that stranger could still forge proofs after adding the
-   * expected ones.
+   * Handles the socket's events strictly in order, even though checking a welcome is asynchronous.
    */
-  async #hasFirstMembers(founding: Vertex, options: AgreementOptions): Promise<boolean> {
-    const { members, validators } = options
-    if (members === undefined) {
-      return true
+  #enqueue(task: () => unknown): void {
+    void this.#socketEvents.run(async () => {
+      if (this.#isClosed) {
+        return
+      }
+
+      try {
+        await task()
+      } catch (error) {
+        await this.#resource.end(error as WaypostError)
+      }
+    })
+  }
+
+  // ---- direct links -----------------------------------------------------------------------------
+
+  /** Handles a message from a link. It begins with the id of the agreement that it is for. */
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    const member = this.#parts?.member
+    const agreementId = toBase64url(bytes.subarray(0, SIZES.hash))
+    if (agreementId !== member?.machine.ledger.founding.id) {
+      return
     }
 
-    const { waypost } = this.#host
-    const first = new Epoch(founding)
-    return (
-      (await areExactly(waypost, members, first.members)) &&
-      areExactly(waypost, validators ?? members, first.validators)
-    )
+    if (this.#endpointsWithSendRight.some(({ id }) => id === from.id)) {
+      member.receive(from.id, bytes.subarray(SIZES.hash))
+    }
   }
+
+  #sendToPeer(to: Endpoint, bytes: Uint8Array): void {
+    // A failed send is harmless, because the machine resends whatever gets lost.
+    this.#host.peers
+      .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
+      .catch(() => {})
+  }
+
+  /** Users without the `send` right receive the decisions, but do not vote. */
+  get #endpointsWithSendRight(): readonly Endpoint[] {
+    return this.#scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
+  }
+
+  // ---- the member machine -----------------------------------------------------------------------
 
   #createParts(founding: Vertex): Parts {
     const prefix = idBytes(founding.id)
@@ -340,13 +319,7 @@ export class OpenAgreement {
     return { member, proposals }
   }
 
-  #sendToPeer(to: Endpoint, bytes: Uint8Array): void {
-    // A failed send is harmless, because the machine resends whatever gets lost.
-    this.#host.peers
-      .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
-      .catch(() => {})
-  }
-
+  /** Turns what the member machine reports into events, and into the results of pending calls. */
   #handleReport(member: RunningMember, proposals: Proposals, report: MemberReport): void {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
@@ -366,13 +339,14 @@ export class OpenAgreement {
         return proposals.refused(report.vertex, report.objection)
 
       case 'head':
-        if (report.isFull && !this.#isFull) {
+        if (report.isFull && !this.#isEdgeFull) {
           this.#resource.emit('problem', fullError(), [])
         }
 
-        this.#isFull = report.isFull
+        this.#isEdgeFull = report.isFull
         this.updateState()
 
+        // We have every decision that the edge has, so opening is complete.
         if (report.number <= ledger.number) {
           this.#opening.resolve(this)
         }
@@ -396,7 +370,7 @@ export class OpenAgreement {
           return proposals.decided(decision)
         }
 
-        this.#newest.set(decision.key, decision)
+        this.#newestDecisions.set(decision.key, decision)
         this.#scope.enforce(decision, ledger)
         this.updateState()
         proposals.decided(decision)
@@ -405,48 +379,7 @@ export class OpenAgreement {
     }
   }
 
-  /** Returns what another feature needs in order to make decisions. See access.ts. */
-  access() {
-    const { member, proposals } = this.#parts as Parts
-    const { ledger, decisions } = member.machine
-    const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
-
-    return {
-      ...this.#scope,
-      waypost: this.#host.waypost,
-      id: ledger.founding.id,
-      members: () => ledger.epoch.members.filter(isMember),
-      validators: () => ledger.epoch.validators.filter(isMember),
-      /** The other endpoints of those members that are in the room and may send. */
-      peers: () => this.#voters.filter(({ id }) => isMember(id)),
-      isVoting: () => member.isVoting,
-      isOpen: (id: string) => ledger.open.has(id),
-      approve: (id: string) => member.dispatch({ kind: 'approved', vertex: id }),
-      propose: (key: string, value: unknown, signal: AbortSignal) =>
-        proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
-      /**
-       * Reports the key's past decisions and open proposals, and then new ones until the signal
-       * aborts.
-       */
-      claim: (key: string, signal: AbortSignal, claimant: Claimant) => {
-        signal.throwIfAborted()
-        this.#claimants.set(key, claimant)
-        signal.addEventListener('abort', () => this.#claimants.delete(key))
-
-        for (const certificate of decisions) {
-          if (certificate.vertex.key === key) {
-            claimant.decided(toDecision(ledger.founding, decisions, certificate))
-          }
-        }
-
-        for (const vertex of ledger.open.values()) {
-          if (vertex.key === key && member.isVoting) {
-            claimant.asked(toProposal(vertex))
-          }
-        }
-      },
-    }
-  }
+  // ---- what the application and other features call ---------------------------------------------
 
   /**
    * Returns the methods of one handle. Throws unless this is the agreement that the caller expects.
@@ -459,8 +392,8 @@ export class OpenAgreement {
     const { ledger } = member.machine
 
     const hasExpectedId = options.id === undefined || options.id === ledger.founding.id
-    if (!hasExpectedId || !(await this.#hasFirstMembers(ledger.founding, options))) {
-      throw this.#unexpectedError('a different')
+    if (!hasExpectedId || !(await hasFirstMembers(this.#host, ledger.founding, options))) {
+      throw unexpectedAgreementError('a different', this.#scope.name)
     }
 
     proposals.addHandle(handle, options.approve)
@@ -471,6 +404,7 @@ export class OpenAgreement {
       return proposals.propose(content, callOptions)
     }
 
+    // The edge is only a placeholder for the members of a new network, so we hide it.
     const withoutEdge = (peers: readonly string[]) =>
       peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
 
@@ -511,14 +445,52 @@ export class OpenAgreement {
           await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
         }
       },
-      get: (key) => this.#newest.get(key),
+      get: (key) => this.#newestDecisions.get(key),
     }
   }
-}
 
-/** The value of a founding vertex begins with the id of the edge. */
-function isFoundedByEdge({ proposer, value }: Vertex): boolean {
-  return proposer === (value as string[])[0]
+  /** Returns what another feature needs in order to make decisions. See access.ts. */
+  access() {
+    const { member, proposals } = this.#parts as Parts
+    const { ledger, decisions } = member.machine
+    const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
+
+    return {
+      ...this.#scope,
+      waypost: this.#host.waypost,
+      id: ledger.founding.id,
+      members: () => ledger.epoch.members.filter(isMember),
+      validators: () => ledger.epoch.validators.filter(isMember),
+      /** The other endpoints of those members that are in the room and may send. */
+      peers: () => this.#endpointsWithSendRight.filter(({ id }) => isMember(id)),
+      isVoting: () => member.isVoting,
+      isOpen: (id: string) => ledger.open.has(id),
+      approve: (id: string) => member.dispatch({ kind: 'approved', vertex: id }),
+      propose: (key: string, value: unknown, signal: AbortSignal) =>
+        proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
+      /**
+       * Reports the key's past decisions and open proposals, and then new ones until the signal
+       * aborts.
+       */
+      claim: (key: string, signal: AbortSignal, claimant: Claimant) => {
+        signal.throwIfAborted()
+        this.#claimants.set(key, claimant)
+        signal.addEventListener('abort', () => this.#claimants.delete(key))
+
+        for (const certificate of decisions) {
+          if (certificate.vertex.key === key) {
+            claimant.decided(toDecision(ledger.founding, decisions, certificate))
+          }
+        }
+
+        for (const vertex of ledger.open.values()) {
+          if (vertex.key === key && member.isVoting) {
+            claimant.asked(toProposal(vertex))
+          }
+        }
+      },
+    }
+  }
 }
 
 function haltedError({ missing, machine }: RunningMember): WaypostError {

@@ -1,5 +1,7 @@
 // Handles proposals on behalf of the application: validates its proposals, waits for them to be
 // decided, and calls its `approve` function for the proposals of other members.
+//
+// A *vertex* is the signed form of a proposal, and a *certificate* holds the votes that decided it.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -70,6 +72,8 @@ export function toDecision(
       )
     }
 
+    // The proof has one certificate for each change of members after the anchor, so that a verifier
+    // can follow who was entitled to vote.
     const anchor = memberChanges[index]?.vertex ?? founding
     return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
   }
@@ -165,19 +169,23 @@ export class Proposals {
    * The `approve` functions of the open handles. If one throws, the error is reported just as if an
    * event listener had thrown it.
    */
-  readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>(
+  readonly #approvers = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>(
     'agreement',
     ['approve'],
   )
   /** Pending `propose` calls, keyed by vertex id. */
-  readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
+  readonly #pendingCalls = new Map<string, PromiseWithResolvers<Decision>>()
   /** Controls the `signal` that `approve` got for each proposal, keyed by vertex id. */
   readonly #approvalRequests = new Map<string, AbortController>()
+  /** Our proposals whose withdrawal we have already proposed. */
   readonly #withdrawn = new WeakSet<Vertex>()
   /** The proposals that the application has neither approved nor refused yet. */
   readonly #unanswered = new Set<Vertex>()
-  /** Undefined until the first handle has opened. No question is answered before that. */
-  #approvesByDefault: boolean | undefined
+  /**
+   * Who answers the proposals of other members. Nobody does until the first handle has opened. Once
+   * any handle has had an `approve` function, the default never applies again.
+   */
+  #answeredBy: 'nobody' | 'default' | 'application' = 'nobody'
   /** The number of `propose` calls in progress, including those that are still signing. */
   #openCount = 0
   readonly #closing = new AbortController()
@@ -193,21 +201,23 @@ export class Proposals {
    * everything.
    */
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
-    if (approve !== undefined || this.#approvesByDefault === undefined) {
-      this.#askAgain()
-    }
-
-    this.#approvesByDefault = approve === undefined && this.#approvesByDefault !== false
-
     if (approve === undefined) {
+      if (this.#answeredBy === 'nobody') {
+        this.#repeatApprovalRequests()
+        this.#answeredBy = 'default'
+      }
       return
     }
 
-    handle.own(this.#approver.add('approve', (proposal) => approve(proposal)))
-    handle.own(this.#askAgain)
+    this.#repeatApprovalRequests()
+    this.#answeredBy = 'application'
+
+    handle.own(this.#approvers.add('approve', (proposal) => approve(proposal)))
+    handle.own(this.#repeatApprovalRequests)
   }
 
-  readonly #askAgain = oncePerMicrotask(() => {
+  /** Starts the unanswered requests over, because the set of `approve` functions has changed. */
+  readonly #repeatApprovalRequests = oncePerMicrotask(() => {
     for (const vertex of [...this.#unanswered]) {
       this.#approvalRequests.get(vertex.id)?.abort()
       this.#approvalRequests.delete(vertex.id)
@@ -215,11 +225,12 @@ export class Proposals {
     }
   })
 
+  /** Signs and submits a proposal, and resolves once it has been decided. */
   async propose(content: ProposalContent, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
     const { ledger } = this.#member.machine
 
-    if (this.#namesSupernodes(key) && !isPeerList(value)) {
+    if (this.#isSupernodesKey(key) && !isPeerList(value)) {
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
     }
 
@@ -245,7 +256,7 @@ export class Proposals {
 
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
-      this.#waiting.set(id, decision)
+      this.#pendingCalls.set(id, decision)
 
       const proposedAtMs = nowMs()
       const limits = { ...callOptions, closed, late: () => this.#tallyError('timeout', vertex) }
@@ -258,14 +269,14 @@ export class Proposals {
       return decided
     } finally {
       this.#openCount--
-      this.#waiting.delete(id)
+      this.#pendingCalls.delete(id)
     }
   }
 
   /** Finds out whether we approve a proposal, and passes the answer to the member machine. */
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
-    this.#abortApprovalRequests()
+    this.#abortObsoleteRequests()
 
     // Besides our own proposals and housekeeping, only a network's member list is approved
     // automatically. We do not trust the edge's proposals in a room, where the edge could be posing
@@ -286,12 +297,17 @@ export class Proposals {
 
     // Supernodes need explicit approval, or a single member could change the topology of the whole
     // network.
-    const pendingAnswers = this.#approvesByDefault
-      ? [!this.#namesSupernodes(vertex.key)]
-      : this.#approver.emit('approve', { ...toProposal(vertex), signal: request.signal } as never)
+    const pendingAnswers =
+      this.#answeredBy === 'default'
+        ? [!this.#isSupernodesKey(vertex.key)]
+        : this.#approvers.emit('approve', {
+            ...toProposal(vertex),
+            signal: request.signal,
+          } as never)
 
     const answers = await Promise.all(pendingAnswers)
-    if (request.signal.aborted || answers.length === 0) {
+    const isAbstaining = answers.length === 0
+    if (request.signal.aborted || isAbstaining) {
       return
     }
 
@@ -301,6 +317,7 @@ export class Proposals {
     this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
   }
 
+  /** Proposes to close one of our proposals for good, because too many members have refused it. */
   async withdraw(vertex: Vertex): Promise<void> {
     const key = withdrawalKey(vertex)
 
@@ -316,12 +333,13 @@ export class Proposals {
   }
 
   decided(decision: Decision): void {
-    this.#waiting.get(decision.id)?.resolve(decision)
-    this.#abortApprovalRequests()
+    this.#pendingCalls.get(decision.id)?.resolve(decision)
+    this.#abortObsoleteRequests()
   }
 
+  /** Rejects the call that waits for a proposal which can no longer be decided. */
   refused(vertex: Vertex, objection: Objection | undefined): void {
-    const waiting = this.#waiting.get(vertex.id)
+    const waiting = this.#pendingCalls.get(vertex.id)
     waiting?.reject(
       objection === 'withdrawn'
         ? this.#tallyError('rejected', vertex)
@@ -331,7 +349,7 @@ export class Proposals {
 
   close(error: WaypostError): void {
     this.#closing.abort(error)
-    this.#abortApprovalRequests()
+    this.#abortObsoleteRequests()
   }
 
   #sign(content: ProposalContent): Promise<Vertex> {
@@ -358,12 +376,12 @@ export class Proposals {
     return Object.assign(new WaypostError(code, problem, { hint }), { tally })
   }
 
-  #namesSupernodes(key: string): boolean {
+  #isSupernodesKey(key: string): boolean {
     return key === 'supernodes' && this.#member.machine.ledger.isNetworkWide
   }
 
   /** Aborts the requests whose answers are no longer needed. */
-  #abortApprovalRequests(): void {
+  #abortObsoleteRequests(): void {
     for (const [id, request] of this.#approvalRequests) {
       const { canVote, machine } = this.#member
       const isNeeded = !this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)

@@ -1,4 +1,7 @@
 // Implements `compute.average` by hosting the averaging machine (protocol/compute/averaging).
+//
+// A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
+// different peers, are averaged together.
 
 import { encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
@@ -27,7 +30,7 @@ const TAG_LENGTH = 16
 export class Averages {
   readonly #host: FeatureHost
   readonly #peers: Peers
-  readonly #listeners: Resource<ComputeEvents>
+  readonly #resource: Resource<ComputeEvents>
   readonly #runner: MachineRunner<AveragingInput, AveragingEffect>
   /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
@@ -35,12 +38,12 @@ export class Averages {
   constructor(
     host: FeatureHost,
     peers: Peers,
-    listeners: Resource<ComputeEvents>,
+    resource: Resource<ComputeEvents>,
     clusters: boolean,
   ) {
     this.#host = host
     this.#peers = peers
-    this.#listeners = listeners
+    this.#resource = resource
 
     const machine = new Averaging({
       self: peers.self,
@@ -53,6 +56,7 @@ export class Averages {
     this.#runner = new MachineRunner(machine, (effect) => this.#perform(effect))
     peers.onChange((peer, isPresent) => this.#runner.dispatch({ kind: 'peer', peer, isPresent }))
     peers.onFrame((from, frame) => {
+      // Only the frames of averaging have a tag.
       if ('tag' in frame) {
         this.#runner.dispatch({ kind: 'frame', from, frame })
       }
@@ -99,6 +103,7 @@ export class Averages {
       const call = { ...Promise.withResolvers<Vector>(), name }
       this.#calls.set(tag, call)
       signal.addEventListener('abort', () => {
+        // This call has already ended, and a later one may be using the tag.
         if (this.#calls.get(tag) !== call) {
           return
         }
@@ -145,7 +150,7 @@ export class Averages {
       return call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
     }
 
-    this.#listeners.emit('round', { name: call.name, ...effect.report })
+    this.#resource.emit('round', { name: call.name, ...effect.report })
 
     // A round without peers completes without any I/O. Yield to the event loop, or a training loop
     // would freeze the page and never notice new peers.

@@ -91,6 +91,7 @@ export class Checkpoints {
       }
     })
 
+    // A peer that leaves will not answer.
     peers.onChange((name, isPresent) => {
       for (const { peer, answer } of this.#requests) {
         if (peer === name && !isPresent) {
@@ -101,7 +102,7 @@ export class Checkpoints {
 
     // After a reload, the DHT starts serving its stored content only on first use, so trigger that
     // now.
-    this.#list()
+    this.#listStored()
       .then(([first]) => first && this.#dht.providers(first.cid))
       .catch(host.report.failure('serving stored checkpoints'))
   }
@@ -111,7 +112,7 @@ export class Checkpoints {
     const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
-    return this.#within('save', options, async (limits) => {
+    return this.#withLimits('save', options, async (limits) => {
       // Small content is stored at the edge, so it needs no replicas on peers.
       if (bytes.length <= DHT_VALUE_BYTES_MAX) {
         return this.#dht.put(bytes, limits)
@@ -136,7 +137,9 @@ export class Checkpoints {
 
       const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
       const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
-      if (copies.includes(false) && failed.some(isPresent)) {
+      // Having too few peers is no failure, but a refusal by one that is still here is.
+      const lacksCopies = copies.includes(false)
+      if (lacksCopies && failed.some(isPresent)) {
         throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
           hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
         })
@@ -153,7 +156,7 @@ export class Checkpoints {
       throw new TypeError('load: the first argument must be a CID that save() returned')
     }
 
-    return this.#within('load', options, async (limits) => {
+    return this.#withLimits('load', options, async (limits) => {
       const bytes = await this.#fetch(cid, limits, options.onProgress)
       const data = bytes.subarray(MAGIC.length)
 
@@ -165,7 +168,7 @@ export class Checkpoints {
    * Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer
    * has `REPLICATION_TIMEOUT_MS` to make its copy.
    */
-  #within<Result>(
+  #withLimits<Result>(
     what: string,
     { timeoutMs, signal }: CallOptions,
     work: (limits: CallOptions & { readonly signal: AbortSignal }) => Promise<Result>,
@@ -176,6 +179,7 @@ export class Checkpoints {
     )
   }
 
+  /** Downloads a checkpoint, and gives up as soon as the content turns out to be too large. */
   async #fetch(
     cid: string,
     limits: CallOptions,
@@ -229,9 +233,9 @@ export class Checkpoints {
       return false
     }
 
-    const { promise, resolve: answer } = Promise.withResolvers<boolean>()
-    const request = { peer, cid, answer }
-    signal.addEventListener('abort', () => answer(false))
+    const { promise, resolve } = Promise.withResolvers<boolean>()
+    const request = { peer, cid, answer: resolve }
+    signal.addEventListener('abort', () => resolve(false))
     this.#requests.add(request)
     this.#peers.send(peer, { kind: 'replicate', cid })
 
@@ -258,7 +262,7 @@ export class Checkpoints {
 
     this.#downloads.set(peer, downloads)
     void downloads
-      .run(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
+      .run(() => this.#withLimits('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
       .then(
         () => answer(true),
         (error) => {
@@ -286,7 +290,8 @@ export class Checkpoints {
     }
 
     return withLock(storage, 'checkpoints', async () => {
-      const stored = await this.#list()
+      const stored = await this.#listStored()
+      // The new checkpoint already counts towards its owner's share.
       const usedBy = (peer: string) => {
         const owned = stored.filter((checkpoint) => checkpoint.owner === peer)
         return totalSize(owned) + (peer === owner ? bytes.length : 0)
@@ -310,7 +315,7 @@ export class Checkpoints {
   }
 
   /** Returns the stored checkpoints, oldest first. */
-  async #list(): Promise<StoredCheckpoint[]> {
+  async #listStored(): Promise<StoredCheckpoint[]> {
     const bytes = await this.#host.storage.get('checkpoints')
     const rows = bytes === undefined ? [] : (decodeCbor(bytes) as readonly CheckpointRow[])
 

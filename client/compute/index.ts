@@ -52,6 +52,7 @@ export async function openCompute<Presence extends object>(
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()
+    // While compute is open, its large transfers must not delay the application's messages.
     yieldToChat(access.waypost, peers.closed)
 
     const averages = new Averages(host, peers, resource, clusters)
@@ -59,6 +60,7 @@ export async function openCompute<Presence extends object>(
     const checkpoints = new Checkpoints(host, peers)
 
     if (worker !== undefined) {
+      // The pool subscribes to the peers' tasks, and stops when they close.
       new WorkerPool(peers, worker, workers)
     }
 
@@ -76,7 +78,7 @@ export async function openCompute<Presence extends object>(
     parent: room,
     create,
     api: ({ resource, peers, averages, jobs, checkpoints }, handle) => {
-      const follow = () => {
+      const followRoom = () => {
         if (room.state !== 'closed') {
           resource.setState(room.state)
         }
@@ -87,10 +89,10 @@ export async function openCompute<Presence extends object>(
       }
 
       for (const event of ['join', 'leave', 'state'] as const) {
-        handle.own(room.on(event, follow))
+        handle.own(room.on(event, followRoom))
       }
 
-      follow()
+      followRoom()
 
       const api: Omit<Compute, keyof Handle> = {
         get peers() {
@@ -102,6 +104,7 @@ export async function openCompute<Presence extends object>(
         load: (cid, options) => checkpoints.load(cid, options),
       }
 
+      // Each number is the position of the method's options among its arguments.
       return handle.guard(api, { average: 1, map: 2, save: 1, load: 1 })
     },
   })

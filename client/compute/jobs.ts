@@ -2,7 +2,8 @@
 
 import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
-import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
+import { Job } from '../../protocol/compute/tasks/machine.ts'
+import type { JobEffect, JobInput } from '../../protocol/compute/tasks/types.ts'
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -34,17 +35,17 @@ interface Call<Result> extends MapOptions<Result> {
 export class Jobs {
   readonly #host: FeatureHost
   readonly #peers: Peers
-  readonly #listeners: Resource<ComputeEvents>
+  readonly #resource: Resource<ComputeEvents>
   readonly #running = new Map<number, MachineRunner<JobInput, JobEffect>>()
 
-  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>) {
+  constructor(host: FeatureHost, peers: Peers, resource: Resource<ComputeEvents>) {
     this.#host = host
     this.#peers = peers
-    this.#listeners = listeners
+    this.#resource = resource
 
     peers.onChange(() => {
       for (const runner of this.#running.values()) {
-        runner.dispatch(this.#workers())
+        runner.dispatch(this.#describeWorkers())
       }
     })
 
@@ -94,6 +95,7 @@ export class Jobs {
 
     const inputs = encodeInputs(values)
 
+    // By default, the call times out only when results stop arriving.
     let resultAtMs = 0
     const onResult: MapOptions<Result>['onResult'] = (result, info) => {
       resultAtMs = nowMs()
@@ -115,6 +117,7 @@ export class Jobs {
     })
   }
 
+  /** Runs the tasks that have no saved result, and resolves to all results in order. */
   async #run<Result>(call: Call<Result>, saved: SavedResults | undefined): Promise<Result[]> {
     const { task, inputs, copies, signal, onResult, onProgress } = call
     const peers = this.#peers
@@ -142,10 +145,10 @@ export class Jobs {
     const assignees = new Map<string, ComputePeer | undefined>()
 
     // Report progress only after saving, so that it never counts results that a reload would lose.
-    const record = (index: number, data?: Uint8Array) => {
+    const saveAndReport = (index: number, data?: Uint8Array) => {
       const fraction = results.size / inputs.length
       const written = saved?.set(index, data) ?? Promise.resolve()
-      written.then(() => signal.aborted || onProgress?.(fraction)).catch(reject)
+      written.then(() => (signal.aborted ? undefined : onProgress?.(fraction))).catch(reject)
     }
 
     const perform = (effect: JobEffect) => {
@@ -161,16 +164,16 @@ export class Jobs {
 
         case 'accept':
           addResult(index, effect.data, assignees.get(effect.peer))
-          return record(index, effect.data)
+          return saveAndReport(index, effect.data)
 
         case 'revoke':
           results.delete(index)
-          return record(index)
+          return saveAndReport(index)
 
         case 'distrust': {
           const from = assignees.get(effect.peer) as ComputePeer
           peers.send(effect.peer, { kind: 'drop', job })
-          this.#listeners.emit('mismatch', { from, task, index })
+          this.#resource.emit('mismatch', { from, task, index })
           return
         }
 
@@ -190,7 +193,7 @@ export class Jobs {
 
     signal.addEventListener('abort', () => reject(signal.reason))
     this.#running.set(job, runner)
-    runner.dispatch(this.#workers())
+    runner.dispatch(this.#describeWorkers())
 
     try {
       await promise
@@ -199,13 +202,14 @@ export class Jobs {
       runner.stop()
       this.#running.delete(job)
 
+      // Peers may still be running duplicates of our tasks.
       for (const peer of assignees.keys()) {
         peers.send(peer, { kind: 'drop', job })
       }
     }
   }
 
-  #workers(): JobInput {
+  #describeWorkers(): JobInput {
     const { self, workers, list } = this.#peers
     const others = list.map((peer) => [peer.connectionId, peer.workers] as const)
     return { kind: 'peers', workers: new Map([[self, workers], ...others]) }

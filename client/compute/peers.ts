@@ -1,5 +1,8 @@
 // Tracks which room members have opened compute, and carries the frames between them. Members first
 // exchange `hello` frames as ordinary messages. All other frames are sent on streams.
+//
+// A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
+// received. Peers are named by their connection ids.
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
@@ -85,6 +88,7 @@ export class Peers {
   readonly #host: FeatureHost
   readonly #access: ApplicationRoom
   readonly #peers = new Map<string, Peer>()
+  /** The members to whom we have sent a hello that asks for theirs. */
   readonly #greeted = new Set<string>()
   readonly #frameHandlers: ((from: string, frame: Frame) => void)[] = []
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
@@ -110,7 +114,10 @@ export class Peers {
     this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
-  /** The open rooms of each client, by name. */
+  /**
+   * Returns the open rooms of a client, by name. The first call also subscribes to the client's
+   * messages and streams, and passes each to its room.
+   */
   static readonly #getRooms = oncePer((host: FeatureHost): Map<string, Peers> => {
     const rooms = new Map<string, Peers>()
     host.peers.onMessage((from, bytes) => {
@@ -165,22 +172,6 @@ export class Peers {
     this.#changeHandlers.push(handler)
   }
 
-  /** Resolves when all members have answered, or after `HELLO_MS`. */
-  greet(): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const check = () => {
-      if (this.#peers.size >= this.#members.length) {
-        resolve()
-      }
-    }
-
-    this.onChange(check)
-    this.update()
-    check()
-
-    return withDeadline(promise, HELLO_MS, () => {})
-  }
-
   findPeer(name: string): ComputePeer | undefined {
     return this.#peers.get(name)?.info
   }
@@ -191,26 +182,10 @@ export class Peers {
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
 
     return {
+      // Only a direct link records when it last received something.
       isRelayed: link?.receivedAtMs === undefined,
       roundTripMs: link?.roundTripMs ?? 0,
       kbps,
-    }
-  }
-
-  /**
-   * Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in
-   * order.
-   */
-  send(to: string, frame: Frame): void {
-    this.#tracer.sent(to, frame)
-
-    if (to === this.self) {
-      return queueMicrotask(() => this.#deliver(to, frame))
-    }
-
-    const peer = this.#peers.get(to)
-    if (peer !== undefined) {
-      this.#write(peer, frame).catch(() => this.#remove(peer))
     }
   }
 
@@ -238,8 +213,22 @@ export class Peers {
     }
   }
 
-  get #members(): readonly Endpoint[] {
-    return this.#access.members.filter((endpoint) => !lacks(endpoint, DENIED.send))
+  // ---- who takes part ---------------------------------------------------------------------------
+
+  /** Resolves when all members have answered, or after `HELLO_MS`. */
+  greet(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const check = () => {
+      if (this.#peers.size >= this.#members.length) {
+        resolve()
+      }
+    }
+
+    this.onChange(check)
+    this.update()
+    check()
+
+    return withDeadline(promise, HELLO_MS, () => {})
   }
 
   /** Removes peers that have left the room, and greets new members. */
@@ -265,21 +254,18 @@ export class Peers {
     }
   }
 
-  #hello(type: Frame<'hello'>['type']): Frame {
+  get #members(): readonly Endpoint[] {
+    return this.#access.members.filter((endpoint) => !lacks(endpoint, DENIED.send))
+  }
+
+  #createHello(type: Frame<'hello'>['type']): Frame {
     return { kind: 'hello', room: this.room, type, workers: this.workers }
   }
 
   #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
     this.#host.peers
-      .send(endpoint, encodeFrame(this.#hello(type)))
+      .send(endpoint, encodeFrame(this.#createHello(type)))
       .catch(() => this.#greeted.delete(endpoint.connectionId))
-  }
-
-  #sayGoodbye(): void {
-    for (const peer of [...this.#peers.values()]) {
-      this.#sendHello(peer.endpoint, 'goodbye')
-      this.#remove(peer)
-    }
   }
 
   #receiveHello({ id, connectionId }: Endpoint, { type, workers }: Frame<'hello'>): void {
@@ -324,7 +310,104 @@ export class Peers {
       unsentBytes: 0,
     })
 
-    this.#changed(connectionId, true)
+    this.#notifyChange(connectionId, true)
+  }
+
+  #sayGoodbye(): void {
+    for (const peer of [...this.#peers.values()]) {
+      this.#sendHello(peer.endpoint, 'goodbye')
+      this.#remove(peer)
+    }
+  }
+
+  /**
+   * Removes a peer and resets its streams, which signals to the peer that frames may have been
+   * lost. If the peer is still in the room, the next call of `update` greets it again.
+   */
+  #remove(peer: Peer): void {
+    const name = peer.endpoint.connectionId
+    if (this.#peers.get(name) !== peer) {
+      return
+    }
+
+    this.#peers.delete(name)
+    this.#greeted.delete(name)
+
+    for (const stream of peer.streams) {
+      stream.reset()
+    }
+
+    peer.streams.clear()
+    void peer.held?.then((link) => link?.release())
+    this.#tracer.peerLeft(name)
+    this.#notifyChange(name, false)
+  }
+
+  #notifyChange(name: string, isPresent: boolean): void {
+    this.list = [...this.#peers.values()].map(({ info }) => info)
+    if (!this.closed.aborted) {
+      for (const handler of this.#changeHandlers) {
+        handler(name, isPresent)
+      }
+    }
+  }
+
+  // ---- frames and streams -----------------------------------------------------------------------
+
+  /**
+   * Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in
+   * order.
+   */
+  send(to: string, frame: Frame): void {
+    this.#tracer.sent(to, frame)
+
+    if (to === this.self) {
+      return queueMicrotask(() => this.#deliver(to, frame))
+    }
+
+    const peer = this.#peers.get(to)
+    if (peer !== undefined) {
+      this.#write(peer, frame).catch(() => this.#remove(peer))
+    }
+  }
+
+  async #write(peer: Peer, frame: Frame): Promise<void> {
+    const name = STREAM_BY_KIND[frame.kind] ?? 'control'
+    const bytes = FRAME_OVERHEAD_BYTES + ('data' in frame ? frame.data.length : 0)
+    peer.unsentBytes += bytes
+
+    if (peer.unsentBytes > UNSENT_BYTES_MAX) {
+      return this.#remove(peer)
+    }
+
+    const writer = peer.writers.get(name) ?? this.#openStream(peer, name)
+    await writeFrame(writer, frame)
+    peer.unsentBytes -= bytes
+  }
+
+  #openStream(peer: Peer, name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
+    const stream = openStream(this.#host, peer.endpoint, SHARES[name])
+    const writer = stream.writable.getWriter()
+    peer.streams.add(stream)
+    peer.writers.set(name, writer)
+
+    // Start with a hello, because the stream may overtake our answer to the peer's greeting.
+    const greeting = writeFrame(writer, this.#createHello('response'))
+    Promise.all([greeting, writer.closed]).catch(() => this.#remove(peer))
+
+    // Holding the link keeps a direct connection to the peer open, and lets us read its measured
+    // rate.
+    if (name === 'averages') {
+      const remember = (link: HeldLink) => {
+        peer.link = link
+        return link
+      }
+
+      const failed = this.#host.report.failure('holding a link')
+      peer.held = hold(this.#access.waypost, peer.endpoint).then(remember, failed)
+    }
+
+    return writer
   }
 
   async #receiveStream(
@@ -360,77 +443,6 @@ export class Peers {
     if (!this.closed.aborted) {
       for (const handler of this.#frameHandlers) {
         handler(from, frame)
-      }
-    }
-  }
-
-  async #write(peer: Peer, frame: Frame): Promise<void> {
-    const name = STREAM_BY_KIND[frame.kind] ?? 'control'
-    const bytes = FRAME_OVERHEAD_BYTES + ('data' in frame ? frame.data.length : 0)
-    peer.unsentBytes += bytes
-
-    if (peer.unsentBytes > UNSENT_BYTES_MAX) {
-      return this.#remove(peer)
-    }
-
-    const writer = peer.writers.get(name) ?? this.#openStream(peer, name)
-    await writeFrame(writer, frame)
-    peer.unsentBytes -= bytes
-  }
-
-  #openStream(peer: Peer, name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
-    const stream = openStream(this.#host, peer.endpoint, SHARES[name])
-    const writer = stream.writable.getWriter()
-    peer.streams.add(stream)
-    peer.writers.set(name, writer)
-
-    // Start with a hello, because the stream may overtake our answer to the peer's greeting.
-    const greeting = writeFrame(writer, this.#hello('response'))
-    Promise.all([greeting, writer.closed]).catch(() => this.#remove(peer))
-
-    // Holding the link keeps a direct connection to the peer open, and lets us read its measured
-    // rate.
-    if (name === 'averages') {
-      const remember = (link: HeldLink) => {
-        peer.link = link
-        return link
-      }
-
-      const failed = this.#host.report.failure('holding a link')
-      peer.held = hold(this.#access.waypost, peer.endpoint).then(remember, failed)
-    }
-
-    return writer
-  }
-
-  /**
-   * Removes a peer and resets its streams, which signals to the peer that frames may have been
-   * lost. If the peer is still in the room, the next call of `update` greets it again.
-   */
-  #remove(peer: Peer): void {
-    const name = peer.endpoint.connectionId
-    if (this.#peers.get(name) !== peer) {
-      return
-    }
-
-    this.#peers.delete(name)
-    this.#greeted.delete(name)
-
-    for (const stream of peer.streams) {
-      stream.reset()
-    }
-
-    peer.streams.clear()
-    void peer.held?.then((link) => link?.release())
-    this.#tracer.peerLeft(name)
-    this.#changed(name, false)
-  }
-
-  #changed(name: string, isPresent: boolean): void {
-    this.list = [...this.#peers.values()].map(({ info }) => info)
-    if (!this.closed.aborted) {
-      for (const handler of this.#changeHandlers) {
-        handler(name, isPresent)
       }
     }
   }

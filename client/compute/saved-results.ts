@@ -14,6 +14,7 @@ const JOB_RETENTION_MS = 7 * DAY_MS
 export class SavedResults {
   readonly #storage: Storage
   readonly #id: string
+  /** The changes for the next commit. Undefined stands for a deletion. */
   #changes = new Map<string, Uint8Array | undefined>()
   readonly #commits = new SerialQueue()
   /** The commit that includes the latest change. */
@@ -59,6 +60,7 @@ export class SavedResults {
    * one.
    */
   set(index: number, data: Uint8Array | undefined): Promise<void> {
+    // The first change queues a commit, which takes along all changes made before it starts.
     if (this.#changes.size === 0) {
       this.#writing = this.#commits.run(() => {
         const changes = this.#changes

@@ -41,6 +41,7 @@ export async function* readFrames(
   onProgress = () => {},
 ): AsyncGenerator<Frame, void> {
   const reader = readable.getReader()
+  // The callback returns the size of the whole frame, or undefined if its prefix is incomplete.
   const splitter = new FrameSplitter(LENGTH_BYTES, (header) => {
     if (header.length < LENGTH_BYTES) {
       return undefined

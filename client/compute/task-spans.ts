@@ -47,6 +47,7 @@ function observe(peer: string, frame: Frame, forward: TaskSpans, backward: TaskS
 class TaskSpans {
   readonly #host: FeatureHost
   readonly #isSender: boolean
+  /** The function that ends each span, keyed by `<peer>/<job>/<index>`. */
   readonly #open = new Map<string, (outcome: SpanOutcome) => void>()
 
   constructor(host: FeatureHost, end: 'owner' | 'worker') {
@@ -54,8 +55,13 @@ class TaskSpans {
     this.#isSender = end === 'owner'
   }
 
-  start(peer: string, { job, index, traceId: id, data }: Frame<'task'>): void {
-    const span = { type: 'task', id, bytes: data.length, isSender: this.#isSender } as const
+  start(peer: string, { job, index, traceId, data }: Frame<'task'>): void {
+    const span = {
+      type: 'task',
+      id: traceId,
+      bytes: data.length,
+      isSender: this.#isSender,
+    } as const
     const end = this.#host.report.tracer?.start(span)
     if (end !== undefined && this.#open.size < OPEN_SPANS_MAX) {
       this.#open.set(`${peer}/${job}/${index}`, end)

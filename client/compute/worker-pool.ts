@@ -118,6 +118,7 @@ export class WorkerPool {
 
       case 'threw': {
         const stack = this.#threads.get(id)?.isRunningOurTask ? (message.stack ?? '') : ''
+        // Some engines begin a stack trace with the error's message, and others do not.
         const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
         return finished({ status: 'threw', result: text.trim() })
       }
@@ -140,6 +141,7 @@ function listen(
   onFailure: (cause: string) => void,
   onMessage: (message: WorkerMessage | undefined) => void,
 ): void {
+  // Only Node's worker threads have an `on` method.
   if ('on' in worker) {
     worker.on('error', (error) => onFailure(String(error)))
     worker.on('exit', (code) => onFailure(`it exited with code ${code}`))

@@ -1,4 +1,7 @@
 // The public types of `waypost/experimental/dag`.
+//
+// A *vertex* is one signed change. *Validators* are the members of the agreement who vote, and a
+// *checkpoint* is the state of the data after one of their decisions.
 
 import type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
@@ -86,6 +89,7 @@ export interface DagEvents<Value = unknown> extends HandleEvents {
 export interface Vertex<Value = unknown> {
   readonly id: string
   readonly author: PeerId
+  /** The ids of earlier vertices that the author knew of. */
   readonly parents: readonly string[]
   readonly value: Value
   /** The time on the author's clock, which may be wrong. */

@@ -125,6 +125,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
         },
       }
 
+      // The number is the position of the method's options among its arguments.
       return handle.guard(api, { append: 1 })
     },
   }) as Promise<Dag<Value, Entry>>
@@ -210,6 +211,7 @@ export async function openNetworkState(
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
 
+  /** Returns the round-trip time to a peer, or else why there is none. */
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
 
@@ -229,26 +231,33 @@ export async function openNetworkState(
 
   // Only a voting device reports links, because two devices of one member would contradict each
   // other. A member without a vote still confirms departures.
-  const isOurs = ({ type }: TopologyChange) =>
-    access.validators().includes(self.id) ? access.isVoting() : type === 'node-left'
+  const isOursToReport = ({ type }: TopologyChange) => {
+    const isValidator = access.validators().includes(self.id)
+    return isValidator ? access.isVoting() : type === 'node-left'
+  }
 
-  const failed = (error: WaypostError) => {
+  const onAppendFailed = (error: WaypostError) => {
+    // A declined report is normal. It is out of date, or awaits confirmation by other nodes.
     if (error.code !== 'declined' && !dag.signal.aborted) {
       host.report.failure('reporting the topology')(error)
     }
   }
 
   const report = async () => {
-    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id)) {
+    const isHalted = dag.error?.code === 'too-few-peers'
+    if (isReporting || isHalted || !access.members().includes(self.id)) {
       return
     }
 
+    // We first announce ourselves, and do so again if the others have removed us since.
     const isListed = isAnnounced && dag.data.has(self.id)
-    const changes = isListed ? changesFor(self.id, dag.data, observe).filter(isOurs) : [joined]
+    const changes = isListed
+      ? changesFor(self.id, dag.data, observe).filter(isOursToReport)
+      : [joined]
     isAnnounced = true
 
     isReporting = true
-    await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
+    await Promise.all(changes.map((change) => dag.append(change).catch(onAppendFailed)))
     isReporting = false
   }
 

@@ -1,6 +1,9 @@
 // Hosts the DAG machine in a client. It signs and verifies vertices, and connects the machine to
 // the agreement, in which each DAG has one reserved key. It stores the newest checkpoint under
 // `<number>/0`, and the batches that it has approved since then under `<number>/1/…`.
+//
+// A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
+// and a *checkpoint* is the state that results from it.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
@@ -12,7 +15,8 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { type Batch, copyData } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
 import { uncheckedBytesMax, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
-import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
+import { DagMachine } from '../../protocol/dag/machine.ts'
+import type { Effect, Input } from '../../protocol/dag/types.ts'
 import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import {
   type CallOptions,
@@ -25,53 +29,13 @@ import {
   within,
 } from '../core/index.ts'
 import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
+import { dagError } from './errors.ts'
 
 const DEFAULT_BATCH_MS = 250
 /** A member gets only one answer above this size at a time. */
 const LARGE_ANSWER_BYTES = 64 * KIB
 /** Each waiting message is charged this many extra bytes, so that tiny ones are limited too. */
 const MESSAGE_OVERHEAD_BYTES = KIB
-
-/** The errors that are specific to DAGs. */
-const ERRORS = {
-  'too-large': {
-    message: 'the value is larger than 15 KiB',
-    hint: 'Store it with `dht.put`, and append its CID.',
-  },
-  'not-allowed': {
-    message: 'only members may append',
-    hint: 'Ask a member to call `updateMembers`.',
-  },
-  'queue-full': {
-    message: 'this member has too many pending vertices',
-    hint: 'Wait until some of them are final.',
-  },
-  rejected: {
-    message: 'the vertex is invalid',
-    hint: '`validate` did not return true for it.',
-  },
-  declined: {
-    message: 'the vertex was declined',
-    hint: '`apply` returned false or threw, or the data grew too large.',
-  },
-  timeout: {
-    message: 'the vertex is not final yet',
-    hint: 'Over two thirds of the validators must have this DAG open.',
-  },
-  'not-found': {
-    message: 'the vertex has expired, or its outcome was pruned',
-    hint: 'Look for its effect in `data`.',
-  },
-  'checkpoint-mismatch': {
-    message: 'the members computed other data',
-    hint: 'All need the same deterministic `apply`.',
-  },
-} as const
-
-function dagError(code: keyof typeof ERRORS): WaypostError {
-  const { message, hint } = ERRORS[code]
-  return new WaypostError(code, message, { hint })
-}
 
 /** Returns the key under which the agreement decides the batches of a DAG. */
 export const agreementKey = (name: string): string => `waypost/dag/${name}`
@@ -87,7 +51,9 @@ export class OpenDag {
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
   readonly #resource: Resource<DagEvents>
+  /** The key in the agreement under which our batches are decided. */
   readonly #key: string
+  /** The hash that identifies this DAG in vertices, messages and storage. */
   readonly #scope: string
   readonly #validate: (vertex: wire.Vertex) => boolean
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
@@ -103,13 +69,13 @@ export class OpenDag {
    * The batches that we have stored. A hostile member could otherwise make us write one again with
    * each small proposal.
    */
-  readonly #stored = new WeakSet<Batch>()
+  readonly #storedBatches = new WeakSet<Batch>()
   /** The members that do not vote share this queue, so together they get one validator's share. */
-  readonly #othersChecks = new SerialQueue()
+  readonly #nonValidatorChecks = new SerialQueue()
   readonly #signing = new SerialQueue()
   readonly #saving = new SerialQueue()
   /** The id of the last vertex that we have appended. */
-  #previous: string | undefined
+  #lastAppendedId: string | undefined
 
   constructor(
     agreement: AgreementAccess,
@@ -159,13 +125,14 @@ export class OpenDag {
   async start(): Promise<OpenDag> {
     const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
     for (const [, bytes] of await storage.list('')) {
-      const stored = await this.#check(bytes)
+      const stored = await this.#verifyMessage(bytes)
       if (stored !== undefined) {
         this.runner.dispatch({ kind: 'restore', stored })
       }
     }
 
     this.data = copyData(this.machine.checkpoint)
+    // This first reports all past decisions, which tells the machine whether it is behind.
     this.#agreement.claim(this.#key, this.#resource.closed, {
       asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
       decided: (decision) => {
@@ -185,48 +152,7 @@ export class OpenDag {
     }
   }
 
-  /**
-   * A message begins with the scope. Each member's messages are verified in a queue of their own,
-   * so that a flood delays only its sender.
-   */
-  receive(from: Endpoint, bytes: Uint8Array): void {
-    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) {
-      return
-    }
-
-    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
-      return this.#host.report.dropped('not-a-member')
-    }
-
-    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
-    const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
-    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
-      return this.#host.report.dropped('rate-limited')
-    }
-
-    this.#inboxes.set(from.id, inbox)
-    inbox.bytes += cost
-
-    const handle = async () => {
-      const check = () => this.#check(bytes.subarray(this.#scope.length))
-      const isValidator = this.#agreement.validators().includes(from.id)
-      const message = await (isValidator ? check() : this.#othersChecks.run(check))
-
-      inbox.bytes -= cost
-
-      if (inbox.bytes === 0) {
-        this.#inboxes.delete(from.id)
-      }
-
-      if (message === undefined) {
-        this.#host.report.dropped('malformed')
-      } else {
-        this.runner.dispatch({ ...message, from })
-      }
-    }
-
-    inbox.queue.run(handle).catch((error) => this.#resource.end(error))
-  }
+  // ---- appending --------------------------------------------------------------------------------
 
   async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
     const cbor = encodeCbor([value], 'value')
@@ -237,37 +163,22 @@ export class OpenDag {
     const limits = { ...options, closed: this.#resource.closed, late: () => dagError('timeout') }
     return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
-      this.#signing.run(() => this.#add(cbor, final, ended)).catch(final.reject)
+      this.#signing.run(() => this.#signAndAppend(cbor, final, ended)).catch(final.reject)
       return final.promise
     })
   }
 
-  /** Converts a decided batch into the application's view of its vertices. */
-  toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
-    const decision = this.#decisions.get(number) as Decision
-    return t.decode(wire.ORDER, order).map(({ isAccepted }, index) => {
-      const vertex = vertices[index] as wire.Vertex
-      return {
-        ...toPublicVertex(vertex),
-        checkpoint: number,
-        index,
-        isAccepted,
-        get proof() {
-          const parts = { vertex: vertex.bytes, order, decision: decision.proof }
-          return t.encode(wire.PROOF, parts).slice()
-        },
-      }
-    })
-  }
-
-  async #add(
+  async #signAndAppend(
     value: Uint8Array,
     final: PromiseWithResolvers<FinalVertex>,
     ended: AbortSignal,
   ): Promise<void> {
     const { self, suite } = this.#host
     const { pool, checkpoint } = this.machine
-    const content = t.encode(wire.CONTENT, { parents: pool.parentsAfter(this.#previous), value })
+    const content = t.encode(wire.CONTENT, {
+      parents: pool.parentsAfter(this.#lastAppendedId),
+      value,
+    })
     const draft = {
       agreement: this.#scope,
       timeMs: Date.now(),
@@ -294,13 +205,58 @@ export class OpenDag {
       throw dagError('queue-full')
     }
 
-    this.#previous = vertex.id
+    this.#lastAppendedId = vertex.id
     this.#appends.set(vertex.id, final)
     this.runner.dispatch({ kind: 'append', vertex })
   }
 
+  // ---- messages ---------------------------------------------------------------------------------
+
+  /**
+   * A message begins with the scope. Each member's messages are verified in a queue of their own,
+   * so that a flood delays only its sender.
+   */
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) {
+      return
+    }
+
+    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
+      return this.#host.report.dropped('not-a-member')
+    }
+
+    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
+    const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
+    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
+      return this.#host.report.dropped('rate-limited')
+    }
+
+    this.#inboxes.set(from.id, inbox)
+    inbox.bytes += cost
+
+    const handle = async () => {
+      const check = () => this.#verifyMessage(bytes.subarray(this.#scope.length))
+      const isValidator = this.#agreement.validators().includes(from.id)
+      const message = await (isValidator ? check() : this.#nonValidatorChecks.run(check))
+
+      inbox.bytes -= cost
+
+      if (inbox.bytes === 0) {
+        this.#inboxes.delete(from.id)
+      }
+
+      if (message === undefined) {
+        this.#host.report.dropped('malformed')
+      } else {
+        this.runner.dispatch({ ...message, from })
+      }
+    }
+
+    inbox.queue.run(handle).catch((error) => this.#resource.end(error))
+  }
+
   /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
-  async #check(bytes: Uint8Array): Promise<wire.Message | undefined> {
+  async #verifyMessage(bytes: Uint8Array): Promise<wire.Message | undefined> {
     const message = t.tryDecode(wire.MESSAGE, bytes)
     if (message?.kind !== 'vertices') {
       return message
@@ -321,6 +277,29 @@ export class OpenDag {
     return { kind: 'vertices', vertices }
   }
 
+  #send(to: Endpoint, message: wire.Message): void {
+    const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
+    const isLarge = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
+    if (isLarge && this.#downloading.has(to.id)) {
+      return
+    }
+
+    if (isLarge) {
+      this.#downloading.add(to.id)
+    }
+
+    const done = () => {
+      if (isLarge) {
+        this.#downloading.delete(to.id)
+      }
+    }
+
+    // A failed send is harmless, because members request whatever they lack.
+    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
+  }
+
+  // ---- the machine's effects --------------------------------------------------------------------
+
   #perform(effect: Effect): void {
     switch (effect.kind) {
       case 'send':
@@ -334,7 +313,7 @@ export class OpenDag {
         return this.#host.report.dropped(effect.reason)
 
       case 'checkpoint':
-        return this.#advanced(effect.checkpoint, effect.batch)
+        return this.#applyCheckpoint(effect.checkpoint, effect.batch)
 
       case 'mismatch':
         this.#resource.end(dagError('checkpoint-mismatch'))
@@ -360,11 +339,12 @@ export class OpenDag {
     })
   }
 
+  /** The batch is stored first, so that we can supply it if it is decided, even after a reload. */
   #storeAndApprove(proposalId: string, batch: Batch): void {
-    if (!this.#stored.has(batch)) {
+    if (!this.#storedBatches.has(batch)) {
       const { number, digest, vertices } = batch
       void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
-      this.#stored.add(batch)
+      this.#storedBatches.add(batch)
     }
 
     void this.#saving.settled().then(() => {
@@ -374,28 +354,11 @@ export class OpenDag {
     })
   }
 
-  #send(to: Endpoint, message: wire.Message): void {
-    const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
-    const isLarge = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
-    if (isLarge && this.#downloading.has(to.id)) {
-      return
-    }
-
-    if (isLarge) {
-      this.#downloading.add(to.id)
-    }
-
-    const done = () => {
-      if (isLarge) {
-        this.#downloading.delete(to.id)
-      }
-    }
-
-    // A failed send is harmless, because members request whatever they lack.
-    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
-  }
-
-  #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
+  /**
+   * Stores a new checkpoint, settles the calls of `append` that it decides, and emits the events.
+   * `batch` is undefined if we have skipped to the checkpoint.
+   */
+  #applyCheckpoint(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
     void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
     this.data = copyData(checkpoint)
@@ -425,6 +388,8 @@ export class OpenDag {
       return
     }
 
+    // A vertex that is no longer pending, but was in no batch that we saw, has either expired or
+    // become final in a batch that we skipped.
     for (const [id, append] of this.#appends) {
       if (this.machine.pool.isSettled(id)) {
         this.#appends.delete(id)
@@ -435,6 +400,24 @@ export class OpenDag {
     if (!this.machine.isBehind) {
       this.#caughtUp.resolve(this)
     }
+  }
+
+  /** Converts a decided batch into the application's view of its vertices. */
+  toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
+    const decision = this.#decisions.get(number) as Decision
+    return t.decode(wire.ORDER, order).map(({ isAccepted }, index) => {
+      const vertex = vertices[index] as wire.Vertex
+      return {
+        ...toPublicVertex(vertex),
+        checkpoint: number,
+        index,
+        isAccepted,
+        get proof() {
+          const parts = { vertex: vertex.bytes, order, decision: decision.proof }
+          return t.encode(wire.PROOF, parts).slice()
+        },
+      }
+    })
   }
 
   /**

@@ -1,4 +1,7 @@
 // Stores this user's private address together with its secrets, and the addresses of its contacts.
+//
+// An address holds all that a sender needs: our mailbox, the *access key* that opens it, our
+// *delivery hop* (the peer that hands us our messages), and a *prekey* to encrypt to.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -18,11 +21,14 @@ import { ADDRESS_DAYS } from '../../protocol/private/limits.ts'
 import type { FeatureHost } from '../core/index.ts'
 
 interface OwnState {
+  /** Together with our peer id, this determines the id of our mailbox. */
   readonly salt: Uint8Array
   readonly accessKey: Uint8Array
   /** Our prekeys, newest first. */
   readonly prekeys: readonly { readonly seed: Uint8Array; readonly madeAtMs: number }[]
+  /** Our order of preference among hops, which keeps our route the same across reloads. */
   readonly ranking: readonly PeerId[]
+  /** When our newest address expires, in seconds since 1970. */
   readonly endSeconds: number
 }
 
@@ -94,12 +100,15 @@ export class AddressBook {
       } = changes
 
       const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
-      const isDue = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
+      const isFirstUpdate = this.prekeys.length === 0
+      const isADayOld = endSeconds - this.own.endSeconds > DAY_MS / 1_000
+      const isDue = isFirstUpdate || isADayOld
       const needsAddress = isDue || renew || delivery !== this.address?.delivery
       if (!needsAddress && ranking === this.own.ranking) {
         return
       }
 
+      // Drop the prekeys that nobody can use any more, and add a new one if the newest is old.
       const prekeys = this.own.prekeys.filter(
         ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
       )

@@ -1,4 +1,7 @@
 // The types of `waypost/experimental/private`.
+//
+// A private message passes through three other peers, called *hops*, one from each *layer*: entry,
+// middle and delivery. It travels in a *cell*, a packet of fixed size.
 
 import type {
   CallOptions,

@@ -26,14 +26,15 @@ import type { RunningUser } from './user.ts'
 /** Stands in for the endpoint that a request or reply is addressed to. */
 interface Recipient extends Endpoint {
   readonly address: PrivateAddress
-  readonly isReply: boolean
+  /** What we send to it. A reply never goes to the recipient's mailbox. */
+  readonly kind: 'message' | 'reply'
 }
 
-const toRecipient = (address: PrivateAddress, isReply: boolean): Recipient => ({
+const toRecipient = (address: PrivateAddress, kind: Recipient['kind']): Recipient => ({
   id: address.id,
   connectionId: address.id,
   address,
-  isReply,
+  kind,
 })
 
 export class PrivateChannels {
@@ -50,7 +51,7 @@ export class PrivateChannels {
       // A cancellation would take the place of a message, and routes carry only a few.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      endpointOf: (to) => toRecipient(this.#resolveAddress(to), false),
+      endpointOf: (to) => toRecipient(this.#resolveAddress(to), 'message'),
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.report.dropped,
@@ -64,6 +65,7 @@ export class PrivateChannels {
     options: ChannelOptions<unknown> | undefined,
     handle: OpenHandle,
   ): PrivateChannel {
+    // Opening a name twice returns the same ordinary channel, and so the same wrapper.
     const ordinary = this.#channels.open(name, options, handle)
     const { send, request, on } = ordinary
     const channel = this.#opened.get(ordinary) ?? {
@@ -71,6 +73,7 @@ export class PrivateChannels {
       request: async (message, sendOptions) =>
         request(message, this.#readOptions('request', sendOptions)).catch((error: unknown) => {
           const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+          // This error says why, for example that the network has too few hops.
           throw isTimeout ? this.#user.timeoutError('request') : error
         }),
       on: (event, listener) =>
@@ -91,7 +94,7 @@ export class PrivateChannels {
       return
     }
 
-    const sender = { endpoint: toRecipient(from, true), from: { id: from.id }, room: '' }
+    const sender = { endpoint: toRecipient(from, 'reply'), from: { id: from.id }, room: '' }
     const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
 
     // A private route cannot report the outcome to the sender, so it only needs to know when the
@@ -129,14 +132,14 @@ export class PrivateChannels {
     }
 
     // Requests and replies come without an id, and their recipient has already been looked up.
-    const { address, isReply } =
-      id === undefined ? (to as Recipient) : toRecipient(this.#resolveAddress(to as To), false)
+    const { address, kind } =
+      id === undefined ? (to as Recipient) : toRecipient(this.#resolveAddress(to as To), 'message')
 
-    const kind = isReply ? 'reply' : 'message'
     const bodyId = id ?? this.#context.host.suite.random(BODY_ID_BYTES)
     return this.#user.send({ kind, id: bodyId, to: address, data }, limits)
   }
 
+  /** Returns the newest address of a recipient, which is given by an address or by its peer id. */
   #resolveAddress(to: To): PrivateAddress {
     const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact>).id
     if (typeof text !== 'string') {

@@ -1,5 +1,8 @@
 // This client's copy of the hop directory, and its estimate of the edge's clock. The client polls
 // the whole list at a fixed rate, so its requests reveal nothing about what it sends or receives.
+//
+// *Hops* are the peers that forward private messages, and their *records* are their signed
+// encryption keys. A *tick* is the unit of time, which all peers count on the edge's clock.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -24,6 +27,10 @@ interface View {
 }
 
 const OPEN_RETRY_MS = 1_000
+/** A hop has one key for the current period, and possibly another for the next. */
+const RECORDS_MAX = 2
+/** Stands for the time of records that we lack. It matches no time that the edge reports. */
+const RECORDS_MISSING = -1
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
 /** How many versions of the list we remember besides the newest. */
@@ -34,6 +41,7 @@ const ERROR_CODES: Readonly<Record<number, WaypostError['code']>> = {
 }
 
 export class Directory {
+  /** The length of a tick, and how many ticks a hop's key is valid. Set by the first response. */
   tickMs = 0
   keyTicks = 0
   /** The newest list. Hops use it to set up their links before users start routing by it. */
@@ -65,7 +73,7 @@ export class Directory {
    */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
-    while (directory.tickMs === 0) {
+    while (!directory.#isLoaded) {
       await directory.#read().catch((error: unknown) => {
         const isRefusal =
           error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
@@ -92,6 +100,10 @@ export class Directory {
     }
 
     return directory
+  }
+
+  get #isLoaded(): boolean {
+    return this.tickMs !== 0
   }
 
   get tick(): number {
@@ -132,6 +144,7 @@ export class Directory {
     this.#closed.addEventListener('abort', () => alarm.cancel())
   }
 
+  /** Returns the key with which a cell of this tick is encrypted to the hop. */
   findKey(id: PeerId, tick: number): Uint8Array | undefined {
     const keys = this.#viewAt(tick).hops.find((hop) => hop.id === id)?.keys
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
@@ -157,7 +170,7 @@ export class Directory {
 
     // Neither the tick length nor the key lifetime may change after the first response.
     const isUnchanged =
-      this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
+      !this.#isLoaded || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
     const isInRange =
       list.tickMs >= TICK_MS_MIN && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)
     if (!isUnchanged || !isInRange) {
@@ -172,10 +185,11 @@ export class Directory {
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs
 
-    this.hops = await Promise.all(validHops(list).map((hop) => this.#withKeys(hop)))
+    this.hops = await Promise.all(validHops(list).map((hop) => this.#addKeys(hop)))
 
     const { hops } = this
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
+    // Everyone derives the same tick from the list, so all users switch to it at the same moment.
     const frozenTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
     const view = { fromTick: frozenTick + WARM_UP_TICKS, hops, digest }
     this.#views = [...this.#views.slice(-OLD_VIEWS_MAX), view]
@@ -186,7 +200,7 @@ export class Directory {
   }
 
   /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
-  async #withKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
+  async #addKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     const known = this.hops.find(
       ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
     )
@@ -198,12 +212,17 @@ export class Directory {
         this.#sinceMs = 0
       }
 
-      return { ...hop, records, recordsAtMs: known?.recordsAtMs ?? -1, keys: known?.keys ?? [] }
+      return {
+        ...hop,
+        records,
+        recordsAtMs: known?.recordsAtMs ?? RECORDS_MISSING,
+        keys: known?.keys ?? [],
+      }
     }
 
     const read = (record: string) =>
       readHopRecord(this.#host.suite, hop.id, fromBase64url(record) ?? new Uint8Array())
-    const keys = await Promise.all(records.slice(0, 2).map(read))
+    const keys = await Promise.all(records.slice(0, RECORDS_MAX).map(read))
     return { ...hop, records: [], keys: keys.filter((key) => key !== undefined) }
   }
 }

@@ -1,6 +1,9 @@
 // Manages the links between users and hops. Each hop has a hidden room, which is joined by its
 // users and by the hops of the previous layer. Links are direct where possible, and fall back on
 // the room's relay.
+//
+// *Hops* are the peers that forward private messages. A route has one from each of three layers. A
+// client can be a user and a hop at the same time.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
@@ -14,6 +17,7 @@ interface HopRoom {
    * room's socket is lost.
    */
   endpoint?: Endpoint
+  /** True while we have lost the room's socket, and so cannot tell who is in the room. */
   isInterrupted: boolean
 }
 
@@ -28,7 +32,7 @@ export class HopLinks {
   constructor(host: FeatureHost, closed: AbortSignal) {
     this.#host = host
     this.#closed = closed
-    closed.addEventListener('abort', () => this.#leaveOthers([]))
+    closed.addEventListener('abort', () => this.#leaveAllExcept([]))
 
     // Without the edge, a hop cannot tell who its users are, so it leaves it to them to end a link.
     const release = getLinks(host).holdWhile(
@@ -47,7 +51,7 @@ export class HopLinks {
     }
 
     this.#wanted[role] = hops
-    this.#leaveOthers([...this.#wanted.user, ...this.#wanted.hop])
+    this.#leaveAllExcept([...this.#wanted.user, ...this.#wanted.hop])
 
     for (const hop of hops) {
       this.#connect(this.#rooms.get(hop) ?? this.#join(hop))
@@ -84,7 +88,7 @@ export class HopLinks {
     }
   }
 
-  #leaveOthers(wanted: readonly PeerId[]): void {
+  #leaveAllExcept(wanted: readonly PeerId[]): void {
     const links = getLinks(this.#host)
     for (const [hop, { room, endpoint }] of this.#rooms) {
       if (wanted.includes(hop)) {
@@ -104,27 +108,28 @@ export class HopLinks {
     const isOwn = hop === this.#host.self.id
     const room = meet(this.#host, `waypost/private/${hop}`, {
       keepsLinks: true,
+      // In our own hop's room we link to everyone. In another hop's room, only to that hop.
       accept: async (member) => {
         if (!isOwn && member.id === hop) {
-          joined.endpoint = member
+          hopRoom.endpoint = member
         }
 
         return isOwn || member.id === hop
       },
-      joined: () => this.#connect(joined),
+      joined: () => this.#connect(hopRoom),
       interrupted: (isInterrupted) => {
-        joined.isInterrupted = isInterrupted
+        hopRoom.isInterrupted = isInterrupted
       },
       memberLeft: ({ connectionId }) => {
-        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted) {
+        if (connectionId === hopRoom.endpoint?.connectionId && !hopRoom.isInterrupted) {
           this.onGone(hop)
         }
       },
       closed: () => void this.#rooms.delete(hop),
     })
 
-    const joined: HopRoom = { room, isInterrupted: false }
-    this.#rooms.set(hop, joined)
-    return joined
+    const hopRoom: HopRoom = { room, isInterrupted: false }
+    this.#rooms.set(hop, hopRoom)
+    return hopRoom
   }
 }

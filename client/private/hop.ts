@@ -1,5 +1,9 @@
 // Hosts the hop machine (protocol/private/hop), and maintains the hop's keys, directory entry and
 // links. Only clients that act as hops load this module.
+//
+// A *hop* forwards other users' private messages in one of three *layers*. It changes its
+// encryption key every *period*, a fixed number of ticks, and publishes each key as a signed
+// *record*.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -21,7 +25,7 @@ export class RunningHop {
   /** Undefined while the directory has no free slot for this hop. */
   layer: Layer | undefined
   readonly #context: RoutesContext
-  readonly #wanted: Layer | undefined
+  readonly #wantedLayer: Layer | undefined
   /** The hop's keys by period. They are never written to storage. */
   readonly #keys = new Map<number, { readonly pair: KemKeyPair; readonly record: string }>()
   #machine: HopMachine | undefined
@@ -29,10 +33,11 @@ export class RunningHop {
 
   constructor(context: RoutesContext, wanted: Layer | undefined) {
     this.#context = context
-    this.#wanted = wanted
+    this.#wantedLayer = wanted
 
     const { directory, links, host, closed } = context
     directory.every(POLL_TICKS, () => this.#renew())
+    // In each tick, make sure that we are in our own room and have links to the next layer.
     directory.every(1, () => {
       const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
       links.want('hop', hops)
@@ -40,7 +45,7 @@ export class RunningHop {
     })
 
     closed.addEventListener('abort', () => {
-      this.#run(undefined)
+      this.#switchLayer(undefined)
       this.#keys.clear()
     })
   }
@@ -62,14 +67,14 @@ export class RunningHop {
     const { host, closed } = this.#context
     const records = await this.#rotateKeys()
     const application = {
-      layer: this.#wanted ?? this.layer,
+      layer: this.#wantedLayer ?? this.layer,
       users: this.#machine?.users ?? 0,
       records,
     }
 
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, application)
     if (layer !== this.layer && !closed.aborted) {
-      this.#run(LAYERS.find((known) => known === layer))
+      this.#switchLayer(LAYERS.find((known) => known === layer))
     }
   }
 
@@ -114,7 +119,7 @@ export class RunningHop {
   }
 
   /** Replaces the machine with one for this layer. Without a layer, the hop stops. */
-  #run(layer: Layer | undefined): void {
+  #switchLayer(layer: Layer | undefined): void {
     const { directory, links } = this.#context
     this.#runner?.stop()
     this.layer = layer
@@ -149,8 +154,11 @@ export class RunningHop {
       case 'open': {
         const { tick } = effect.cell
         const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
-        const content =
-          key && this.layer && (await openBox(host.suite, key.pair, this.layer, effect.cell))
+        const { layer } = this
+        const canOpen = key !== undefined && layer !== undefined
+        const content = canOpen
+          ? await openBox(host.suite, key.pair, layer, effect.cell)
+          : undefined
 
         return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }

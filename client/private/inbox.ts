@@ -1,5 +1,8 @@
 // Receives messages from the delivery hop and from the mailbox, and delivers each to the
 // application once. The mailbox retains an envelope until the application has handled its message.
+//
+// The *delivery hop* is the last peer on a private route. An *envelope* is an encrypted message or
+// receipt.
 
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -14,6 +17,7 @@ import { requestEdge } from './directory.ts'
 export interface InboxListener {
   /** Returns a promise if the application handles the message asynchronously. */
   message(body: EnvelopeBody, via: Via): Promise<unknown> | undefined
+  /** A message has arrived, possibly again, and its sender is waiting for our receipt. */
   needsReceipt(body: EnvelopeBody): void
   receipt(body: EnvelopeBody): void
 }
@@ -81,6 +85,7 @@ export class Inbox {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()
 
+    // Our own test cells are recognized before they get here, so this one is not ours.
     if (body.kind === 'loop') {
       return host.report.dropped('unexpected')
     }
@@ -104,9 +109,12 @@ export class Inbox {
 
     // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch
     // where the receipts go.
-    if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) {
+    const isReplay = seenAtMs !== undefined && seenAtMs >= body.sentAtMs
+    if (isReplay) {
       host.report.dropped('replayed')
     } else {
+      // A later copy means that the sender has missed our receipt. It gets another one, but only
+      // the first copy reaches the application.
       this.#seen.set(key, body.sentAtMs)
       this.#listener.needsReceipt(body)
 

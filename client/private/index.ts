@@ -53,6 +53,8 @@ export async function openPrivateRoutes(
 
   const create = async (resource: Resource<HandleEvents>) => {
     const { closed } = resource
+
+    // Opening has two steps that can time out, and each sets the error that explains it.
     resource.timeoutError = () =>
       new WaypostError('timeout', 'this identity already has private routes open in another tab', {
         hint: 'Close them there first.',
@@ -94,6 +96,7 @@ export async function openPrivateRoutes(
     limits: signal ? { timeoutMs, signal } : { timeoutMs },
     settings: {
       hop: options.hop,
+      // A second call must have the same settings, and an array can only be compared as text.
       trustedHops: `${trustedHops}`,
       shareAddress: options.shareAddress === true,
     },

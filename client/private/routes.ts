@@ -1,5 +1,8 @@
 // Assembles the parts of private routes, and passes each incoming frame to the right part. It also
 // keeps this user's address up to date, and sends it to the peers that need it.
+//
+// The parts are the user, which sends, the inbox, which receives, and optionally a *hop*, which
+// forwards the *cells* (packets) of other users. Our *delivery hop* is the one that hands us ours.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -44,7 +47,9 @@ export class Routes {
   #correspondents: readonly PeerId[] = []
   /** Members of the application's rooms that have our address. */
   #sharedWith = new Set<string>()
+  /** The address that our correspondents were last notified of. */
   #announced: PrivateAddress | undefined
+  /** Resolves after the next periodic update of our address. */
   #nextTick = Promise.withResolvers<void>()
 
   constructor(
@@ -119,7 +124,7 @@ export class Routes {
     }
 
     if (frame.kind === 'address') {
-      return this.#onAddress(from, frame.address)
+      return this.#receiveAddress(from, frame.address)
     }
 
     if (frame.kind === 'status') {
@@ -131,14 +136,16 @@ export class Routes {
     // that it delivers to us has none.
     const isFromDeliveryHop = from === this.#user.machine.hopAt('delivery')
     if (frame.kind === 'cell' && frame.next === undefined && isFromDeliveryHop) {
-      this.#delivered(from, frame).catch(this.#context.host.report.failure('receiving a cell'))
+      this.#receiveDeliveredCell(from, frame).catch(
+        this.#context.host.report.failure('receiving a cell'),
+      )
       return
     }
 
     void this.#hop?.receive(from, frame)
   }
 
-  async #delivered(from: PeerId, { box }: Cell): Promise<void> {
+  async #receiveDeliveredCell(from: PeerId, { box }: Cell): Promise<void> {
     const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
     const { runner, loopId } = this.#user
 
@@ -147,9 +154,10 @@ export class Routes {
     }
 
     const body = await this.#inbox.open(envelope)
+    // A loop is a cell that we sent to ourselves to test the route.
     if (body?.kind === 'loop' && equalBytes(body.id, loopId)) {
       const sentTick = body.sentAtMs / this.#context.directory.tickMs
-      return runner.dispatch({ kind: 'cell', from, content: sentTick })
+      return runner.dispatch({ kind: 'loop', from, sentTick })
     }
 
     runner.dispatch({ kind: 'cell', from, content: 'envelope' })
@@ -179,7 +187,7 @@ export class Routes {
       .map(({ peer }) => peer)
   }
 
-  #onAddress(from: PeerId, bytes: Uint8Array): void {
+  #receiveAddress(from: PeerId, bytes: Uint8Array): void {
     const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
     if (address?.id !== from || !this.#roomMembers().includes(from)) {
@@ -234,6 +242,7 @@ export class Routes {
 
       for (const contact of this.#correspondents.map((peer) => contacts.get(peer))) {
         if (contact !== undefined) {
+          // A receipt without a message id only carries our new address.
           this.#user.sendReceipt(contact)
         }
       }

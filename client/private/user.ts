@@ -1,5 +1,9 @@
 // Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each
 // message until the recipient or a mailbox has it.
+//
+// A *cell* is the fixed-size packet that a user sends in every tick. It carries an *envelope* (an
+// encrypted message or receipt), a *loop* (an envelope to ourselves that tests the route), or
+// *cover* (nothing).
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -30,14 +34,9 @@ import {
   SEND_TICKS,
   USERS_MIN,
 } from '../../protocol/private/limits.ts'
-import {
-  type CellOrder,
-  ENDS,
-  type SenderEffect,
-  type SenderInput,
-  SenderMachine,
-} from '../../protocol/private/sender/machine.ts'
+import { ENDS, SenderMachine } from '../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
+import type { CellOrder, SenderEffect, SenderInput } from '../../protocol/private/sender/types.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 
@@ -82,6 +81,7 @@ export class RunningUser {
 
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), directory.time)
     links.onGone = (hop) => this.runner.dispatch({ kind: 'gone', hop })
+    // Mailboxes send no receipts. The directory lists the ids of stored envelopes instead.
     directory.onStored = (ids) => {
       for (const { mailed, resolve } of this.#messages) {
         if (mailed.some((id) => ids.includes(id))) {
@@ -185,6 +185,7 @@ export class RunningUser {
     switch (effect.kind) {
       case 'hello': {
         const { links, book } = this.#context
+        // The salt reveals our mailbox, which only the delivery hop needs to know.
         const salt = effect.end === 'delivery' ? book.own.salt : new Uint8Array(MAILBOX_SALT_BYTES)
         const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
         links.want('user', hops)
@@ -228,7 +229,9 @@ export class RunningUser {
   async #sealPayload({ tick, load }: CellOrder<OutboxItem>): Promise<Payload | undefined> {
     const { suite, self } = this.#context.host
     const from = this.#context.book.address
-    const item = typeof load === 'string' ? undefined : load.item
+    const item = load === 'cover' || load === 'loop' ? undefined : load.item
+
+    // A receipt is sent only once, so we can forget it now.
     if (item !== undefined) {
       this.#receipts.delete(item)
     }
@@ -237,6 +240,7 @@ export class RunningUser {
       return undefined
     }
 
+    // A loop has no item, and is addressed to ourselves.
     const to = item === undefined ? from : this.#context.book.newest(item.to)
     const sentAtMs = tick * this.#context.directory.tickMs
     const body = {

@@ -1,5 +1,8 @@
 // The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and
 // forwards bans to the room.
+//
+// Each room with an agreement has one such object, and so has the network as a whole. For the
+// network's agreement, the object also chooses the members from the peers that are connected.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
@@ -103,7 +106,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return this.sockets.all.size
   }
 
+  // ---- events from the platform and the Worker --------------------------------------------------
+
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
+    // The first caller pays for the storage that a new agreement needs.
     if (!StoredLog.exists(this.ctx.storage.kv)) {
       await this.#budget.pay(upgrade.caller.payer, NEW_AGREEMENT_COST)
     }
@@ -168,10 +174,24 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
+  override async alarm(): Promise<void> {
+    this.#alarm.fired()
+    this.sockets.closeExpired()
+
+    if (this.#listBans(UNSENT).length > 0) {
+      await this.#enqueue(() => this.#forwardUnsentBans())
+    }
+
+    if (this.#isNetworkWide && this.sockets.all.size > 0) {
+      await this.#reviewMembers()
+    }
+  }
+
   /** Called by the Worker when an administrator erases the agreement. */
   erase(): Promise<void> {
     return this.#enqueue(async () => {
-      const lifted: BanChanges = this.#bansUnder(DECIDED).map(([key]) => [key, false])
+      // The room has its own copy of the bans, so we lift them there first.
+      const lifted: BanChanges = this.#listBans(DECIDED).map(([key]) => [key, false])
       await this.#notifyRoom(lifted)
 
       for (const socket of this.sockets.all.keys()) {
@@ -184,18 +204,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  override async alarm(): Promise<void> {
-    this.#alarm.fired()
-    this.sockets.closeExpired()
-
-    if (this.#bansUnder(UNSENT).length > 0) {
-      await this.#enqueue(() => this.#sendBans())
-    }
-
-    if (this.#isNetworkWide && this.sockets.all.size > 0) {
-      await this.#reviewMembers()
-    }
-  }
+  // ---- the log ----------------------------------------------------------------------------------
 
   /**
    * Runs tasks one at a time. Without this queue, other events could interleave while a signature
@@ -204,7 +213,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     return this.#queue.run(async () => {
       try {
-        const log = this.#log ?? (await this.#open())
+        const log = this.#log ?? (await this.#openLog())
         const result = await task(log)
 
         for (const frame of this.#broadcasts.splice(0)) {
@@ -221,7 +230,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  async #open(): Promise<StoredLog> {
+  async #openLog(): Promise<StoredLog> {
     markStored(this.ctx.storage) // Opening a new log stores the edge's key.
     this.#log = await StoredLog.open({
       kv: this.ctx.storage.kv,
@@ -229,7 +238,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       budget: this.#budget,
       bytesMax: this.#limits.AGREEMENT_BYTES_MAX,
       send: (frame) => this.#broadcasts.push(frame),
-      decided: (vertex) => this.#decided(vertex),
+      decided: (vertex) => this.#applyBan(vertex),
     })
 
     if (this.#isNetworkWide && this.#log.ledger === undefined) {
@@ -238,7 +247,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
     // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored
     // from a backup.
-    await this.#notifyRoom(this.#bansUnder(DECIDED)).catch(() => {})
+    await this.#notifyRoom(this.#listBans(DECIDED)).catch(() => {})
     return this.#log
   }
 
@@ -291,12 +300,41 @@ export class AgreementLog extends SocketObject<LogSettings> {
       this.#outbox.add(reply, [socket])
     }
 
-    if (log.ledger.number > numberBefore) {
-      await this.#sendBans()
+    const hasDecided = log.ledger.number > numberBefore
+    if (hasDecided) {
+      await this.#forwardUnsentBans()
     }
   }
 
-  #decided({ key, value }: Vertex): void {
+  // ---- sockets ----------------------------------------------------------------------------------
+
+  /** Sends the founding record, if there is one. `pass` is empty unless the peer has a new pass. */
+  #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
+    const founding = ledger?.founding.bytes ?? NO_BYTES
+    this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
+  }
+
+  #maySend(socket: WebSocket): boolean {
+    const deniedRights = this.sockets.leaseOf(socket)?.denied ?? 0
+    return (deniedRights & DENIED.send) === 0
+  }
+
+  /** Closes the peer's oldest sockets, so that one more fits within its limit. */
+  #closeSurplusSockets(peer: string): void {
+    const own = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
+    const surplus = own.slice(0, -(PEER_SOCKETS_MAX - 1))
+
+    for (const [socket] of surplus) {
+      this.sockets.close(socket, 'edge-busy')
+    }
+
+    this.sockets.sweep()
+  }
+
+  // ---- bans -------------------------------------------------------------------------------------
+
+  /** If the decision is a ban, disconnects the banned peers and queues the ban for the room. */
+  #applyBan({ key, value }: Vertex): void {
     if (!key.startsWith('ban/')) {
       return
     }
@@ -311,15 +349,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
   }
 
-  #bansUnder(prefix: string): BanChanges {
-    const entries = [
-      ...this.ctx.storage.kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` }),
-    ]
-    return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
-  }
-
-  async #sendBans(): Promise<void> {
-    const changes = this.#bansUnder(UNSENT)
+  async #forwardUnsentBans(): Promise<void> {
+    const changes = this.#listBans(UNSENT)
     try {
       await this.#notifyRoom(changes)
       for (const [key] of changes) {
@@ -333,14 +364,24 @@ export class AgreementLog extends SocketObject<LogSettings> {
   async #notifyRoom(changes: BanChanges): Promise<void> {
     // The name of a password-protected agreement includes the password's tag. Rooms do not enforce
     // the bans of such agreements.
-    if (changes.length > 0 && !this.#name.includes('\n')) {
+    const hasPassword = this.#name.includes('\n')
+    if (changes.length > 0 && !hasPassword) {
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
     }
   }
 
-  get #reviewEveryMs(): number {
-    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / REVIEWS_PER_MEMBER_AGE)
+  #listBans(prefix: string): BanChanges {
+    const entries = [
+      ...this.ctx.storage.kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` }),
+    ]
+    return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
   }
+
+  #isBanned({ peer, userId }: Attachment): boolean {
+    return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
+  }
+
+  // ---- the members of a network -----------------------------------------------------------------
 
   /** Proposes a new member list for the network's agreement, if a review is due and finds one. */
   async #reviewMembers(): Promise<void> {
@@ -373,28 +414,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  #maySend(socket: WebSocket): boolean {
-    return ((this.sockets.leaseOf(socket)?.denied ?? 0) & DENIED.send) === 0
-  }
-
-  #isBanned({ peer, userId }: Attachment): boolean {
-    return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
-  }
-
-  /** Closes the peer's oldest sockets, so that one more fits within its limit. */
-  #closeSurplusSockets(peer: string): void {
-    const own = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
-    const surplus = own.slice(0, -(PEER_SOCKETS_MAX - 1))
-
-    for (const [socket] of surplus) {
-      this.sockets.close(socket, 'edge-busy')
-    }
-
-    this.sockets.sweep()
-  }
-
-  #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
-    const founding = ledger?.founding.bytes ?? NO_BYTES
-    this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
+  get #reviewEveryMs(): number {
+    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / REVIEWS_PER_MEMBER_AGE)
   }
 }

@@ -42,8 +42,10 @@ interface SocketQueue {
 /** A large frame that we have sent, and that its socket may still be buffering. */
 interface UnreadFrame {
   readonly socket: WebSocket
+  /** The IP address or peer whose limit the frame counts against. */
   readonly source: string
   readonly bytes: number
+  /** When the frame stops counting, even if it is still unread. */
   readonly untilMs: number
 }
 
@@ -52,6 +54,7 @@ export class Outbox {
   readonly #queues = new Map<WebSocket, SocketQueue>()
   /** Each frame is sent to a socket only once, however often the peer requests it. */
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
+  /** The task to run for each socket once it is no longer busy. */
   readonly #retries = new Map<WebSocket, () => unknown>()
   #unread: UnreadFrame[] = []
   /** The bytes in `#unread`, in total and per address. */
@@ -63,6 +66,7 @@ export class Outbox {
     this.#owner = owner
   }
 
+  /** Queues the frame for each socket that has not had it yet, and sends what need not wait. */
   add(frame: Uint8Array, sockets: readonly WebSocket[]): void {
     const receivers = this.#receivers.get(frame) ?? new WeakSet()
     this.#receivers.set(frame, receivers)
@@ -86,7 +90,7 @@ export class Outbox {
 
   /** Returns true if a large frame for this socket might have to wait. */
   isBusy(socket: WebSocket): boolean {
-    return this.#queues.has(socket) || this.#isFull(this.#owner.findSource(socket) ?? '')
+    return this.#queues.has(socket) || this.#isAtUnreadLimit(this.#owner.findSource(socket) ?? '')
   }
 
   /**
@@ -106,7 +110,8 @@ export class Outbox {
         this.#sendQueued(socket, source, queue)
       }
 
-      if (queue.frames.length === 0 || source === undefined) {
+      const isClosed = source === undefined
+      if (queue.frames.length === 0 || isClosed) {
         this.#queues.delete(socket)
       }
     }
@@ -120,7 +125,7 @@ export class Outbox {
       const [frame] = queue.frames
 
       if (frame.length > OUTBOX.smallFrameBytes) {
-        if (this.#isFull(source)) {
+        if (this.#isAtUnreadLimit(source)) {
           return
         }
 
@@ -156,11 +161,12 @@ export class Outbox {
     this.#unreadBytesBySource.set(source, (this.#unreadBytesBySource.get(source) ?? 0) + bytes)
   }
 
-  #isFull(source: string): boolean {
+  #isAtUnreadLimit(source: string): boolean {
     const sourceBytes = this.#unreadBytesBySource.get(source) ?? 0
     return this.#unreadBytes >= OUTBOX.unreadMax || sourceBytes >= OUTBOX.addressUnreadMax
   }
 
+  /** Polls while anything is waiting, because a socket has no event for its buffer draining. */
   #checkLater(): void {
     if (this.#queues.size === 0 && this.#retries.size === 0) {
       return

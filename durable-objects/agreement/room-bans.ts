@@ -30,6 +30,7 @@ export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | und
  * A room without ban enforcement never touches storage.
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
+  // The object's name is the network, a separator, and the room's name.
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
   if (findRoomSetting(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') {
     return undefined
@@ -38,18 +39,20 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const { kv } = room.ctx.storage
   const isBanned: BanTest = (peer, lease) => {
     const names = [peerIdText(peer), readUserId(lease)]
-    return names.some((name) => name !== undefined && kv.get(`ban/${name}`) === true)
+    return names.some((id) => id !== undefined && kv.get(`ban/${id}`) === true)
   }
 
   return {
     observe() {},
     admit({ peer, stay }, lease) {
+      // Bans must apply to everyone in this room, so nobody may join it with a password.
       if (stay && hasPasswordProof(stay.credentials)) {
         return NO_PASSWORDS
       }
 
       return isBanned(peer, lease) ? BANNED : undefined
     },
+    // The agreement's object calls this with new decisions, and repeats all bans when it starts.
     call(changes) {
       for (const [key, isImposed] of changes as BanChanges) {
         if (!isImposed) {

@@ -1,6 +1,10 @@
 // Hosts the log machine of one agreement on the object's storage, and signs with the edge's key.
 // The platform holds back outgoing messages until earlier writes are on disk, so any decision that
 // a client receives has been stored.
+//
+// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided it. A
+// *checkpoint* is a shortened history for new peers of a network: only the newest decision for each
+// key, certified by the edge.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
@@ -106,6 +110,8 @@ export class StoredLog {
     return this.#machine?.ledger
   }
 
+  // ---- founding, and the members of a network ---------------------------------------------------
+
   /**
    * Founds the agreement with the first founding vertex that any peer sends. Resolves to false
    * unless the bytes are a valid founding vertex signed by that peer.
@@ -117,6 +123,7 @@ export class StoredLog {
     }
 
     const { vertex } = message
+    // The value of a founding vertex begins with the id of the edge that it is meant for.
     const isOwnFounding = vertex.key === 'founding' && vertex.proposer === peer
     if (!isOwnFounding || (vertex.value as string[])[0] !== this.edge) {
       return false
@@ -145,6 +152,7 @@ export class StoredLog {
       timeMs: Date.now(),
       seen: 0,
       key: 'founding',
+      // The first id names the edge, and the rest are the members.
       value: [this.edge, this.edge],
     }
 
@@ -166,6 +174,7 @@ export class StoredLog {
       return
     }
 
+    // Current members keep their voting device, and new ones vote on the one that is connected.
     const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
     const devices = value.map(
       (peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string,
@@ -192,43 +201,11 @@ export class StoredLog {
    */
   async #certify(number: number, vertex: Vertex): Promise<Certificate> {
     const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
-    const vote = await this.#sign(ballot, new Epoch((this.ledger as Ledger).founding))
+    const vote = await this.#signVote(ballot, new Epoch((this.ledger as Ledger).founding))
     return { ...vote, kind: 'certificate', vertex, votes: [vote] }
   }
 
-  /**
-   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message
-   * prompts the peer to request the next one.
-   */
-  async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
-    const { kv } = this.#owner
-    const last = kv.get<LedgerEntry>('entry/members')?.number ?? 0
-    if (first > last) {
-      return this.#messagesSince(first)
-    }
-
-    const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
-    const rows = [...kv.list<NewestDecision>(range)]
-    const messages: Uint8Array[] = []
-
-    for (const [row, { number, signed }] of rows) {
-      let bytes = signed
-      if (bytes === undefined) {
-        const stored = kv.get(`decision/${number}`) as Uint8Array
-        const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
-        const certificate = await this.#certify(number, vertex)
-
-        bytes = encodeMessage(certificate).slice()
-        kv.put(row, { number, signed: bytes })
-      }
-
-      messages.push(bytes)
-    }
-
-    const isComplete = rows.at(-1)?.[1].number === last
-    const ending = isComplete ? this.#messagesSince(last + 1) : [this.#headMessage()]
-    return [...messages, ...ending]
-  }
+  // ---- messages from peers ----------------------------------------------------------------------
 
   /**
    * Handles a peer's frame, and resolves to the reply, which may be empty. Resolves to undefined if
@@ -236,8 +213,13 @@ export class StoredLog {
    */
   async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
-    if (typeof message === 'string') {
-      return message === 'other-number' ? NO_BYTES : undefined
+    if (message === 'malformed' || message === 'forged') {
+      return undefined
+    }
+
+    // An honest member's vote may arrive after its decision is over.
+    if (message === 'other-number') {
+      return NO_BYTES
     }
 
     if (message.kind === 'sync') {
@@ -249,6 +231,7 @@ export class StoredLog {
       return encodeBatch(messages)
     }
 
+    // Only its proposer may submit a proposal.
     if (message.kind === 'proposal' && message.vertex.proposer !== from) {
       return NO_BYTES
     }
@@ -259,6 +242,7 @@ export class StoredLog {
       await budget.pay(payer, cost)
     }
 
+    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
     const effects = await this.#dispatch(from, message)
     const wasStored = effects.some(({ kind }) => kind.startsWith('store'))
     if (cost !== undefined && !wasStored) {
@@ -266,15 +250,6 @@ export class StoredLog {
     }
 
     return NO_BYTES
-  }
-
-  get #head(): Head {
-    return this.#owner.kv.get<Head>('head') ?? { number: 1, bytes: 0 }
-  }
-
-  #headMessage(): Uint8Array {
-    const { number, bytes } = this.#head
-    return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
   }
 
   /**
@@ -298,6 +273,50 @@ export class StoredLog {
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
   }
 
+  /**
+   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message
+   * prompts the peer to request the next one.
+   */
+  async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
+    const { kv } = this.#owner
+    // The checkpoint ends with the current member list, whose validators signed all later
+    // decisions.
+    const last = kv.get<LedgerEntry>('entry/members')?.number ?? 0
+    if (first > last) {
+      return this.#messagesSince(first)
+    }
+
+    const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
+    const rows = [...kv.list<NewestDecision>(range)]
+    const messages: Uint8Array[] = []
+
+    for (const [row, { number, signed }] of rows) {
+      // Each decision is certified when a peer first asks for it, and the result is cached.
+      let bytes = signed
+      if (bytes === undefined) {
+        const stored = kv.get(`decision/${number}`) as Uint8Array
+        const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
+        const certificate = await this.#certify(number, vertex)
+
+        bytes = encodeMessage(certificate).slice()
+        kv.put(row, { number, signed: bytes })
+      }
+
+      messages.push(bytes)
+    }
+
+    const isComplete = rows.at(-1)?.[1].number === last
+    const ending = isComplete ? this.#messagesSince(last + 1) : [this.#headMessage()]
+    return [...messages, ...ending]
+  }
+
+  #headMessage(): Uint8Array {
+    const { number, bytes } = this.#head
+    return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
+  }
+
+  // ---- the machine and its storage --------------------------------------------------------------
+
   /** Restores the machine from storage, unless the agreement has not been founded yet. */
   async #load(): Promise<void> {
     const { kv } = this.#owner
@@ -309,6 +328,7 @@ export class StoredLog {
     const entries: LedgerEntries = {
       get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
       set: (key, entry) => {
+        // Keep the index for checkpoints, in which this decision replaces the key's previous one.
         if (this.ledger?.isNetworkWide) {
           kv.delete(newestRow(entries.get(key)?.number ?? 0))
           kv.put(newestRow(entry.number), { number: entry.number })
@@ -335,8 +355,9 @@ export class StoredLog {
       this.#owner.send(encodeBatch([this.#headMessage()]))
     }
 
+    // Only the ballot of our offer is stored, so we sign it again and repeat the offer.
     if (offered?.ballot.number === ledger.number) {
-      await this.#dispatch(this.edge, await this.#sign(offered.ballot))
+      await this.#dispatch(this.edge, await this.#signVote(offered.ballot))
     }
   }
 
@@ -350,17 +371,13 @@ export class StoredLog {
       // A vote is always the last effect, so this `await` never splits one input's writes across
       // transactions.
       if (effect.kind === 'vote') {
-        await this.#dispatch(this.edge, await this.#sign(effect.ballot))
+        await this.#dispatch(this.edge, await this.#signVote(effect.ballot))
       } else {
         this.#perform(effect)
       }
     }
 
     return effects
-  }
-
-  get #isFull(): boolean {
-    return this.#head.bytes >= this.#owner.bytesMax
   }
 
   #perform(effect: Exclude<LogEffect, { kind: 'vote' }>): void {
@@ -376,11 +393,11 @@ export class StoredLog {
       case 'storeOffer':
         return kv.put('offer', effect.record)
       case 'storeDecision':
-        return this.#store(effect.certificate)
+        return this.#storeDecision(effect.certificate)
     }
   }
 
-  #store(certificate: Certificate): void {
+  #storeDecision(certificate: Certificate): void {
     const { kv } = this.#owner
     const { number, vertex } = certificate
     const bytes = encodeMessage(certificate).slice()
@@ -398,7 +415,7 @@ export class StoredLog {
     this.#owner.decided(vertex)
   }
 
-  async #sign(ballot: Ballot, epoch = (this.ledger as Ledger).epoch): Promise<Vote> {
+  async #signVote(ballot: Ballot, epoch = (this.ledger as Ledger).epoch): Promise<Vote> {
     const { founding } = this.ledger as Ledger
     return {
       kind: 'vote',
@@ -406,5 +423,13 @@ export class StoredLog {
       signer: this.edge,
       signature: await signBallot(this.#key, founding.id, epoch, ballot),
     }
+  }
+
+  get #head(): Head {
+    return this.#owner.kv.get<Head>('head') ?? { number: 1, bytes: 0 }
+  }
+
+  get #isFull(): boolean {
+    return this.#head.bytes >= this.#owner.bytesMax
   }
 }

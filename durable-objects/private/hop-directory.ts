@@ -1,5 +1,8 @@
 // The service that lists the hops of one network. It knows nothing about users except how many
 // there are.
+//
+// *Hops* are the peers that forward private messages, each in one of three layers. A hop's
+// *records* are its signed encryption keys. Time is counted in *ticks*, whose length is a setting.
 
 import { eq } from 'drizzle-orm'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -27,9 +30,11 @@ type Row = typeof hops.$inferSelect
 
 export class HopDirectory implements HopDirectoryService {
   readonly #settings
-  readonly #listedMs: number
+  /** A hop is removed unless it renews its entry within this time. */
+  readonly #entryLifetimeMs: number
   readonly #tables: Tables
   readonly #rows: Map<string, Row>
+  /** The snapshot of the list that everyone gets in this round. `one` is its row's constant key. */
   #frozen: typeof rounds.$inferSelect
 
   constructor(ctx: DurableObjectState, env: PrivateSettings) {
@@ -37,7 +42,7 @@ export class HopDirectory implements HopDirectoryService {
       ...readSettings(PRIVATE_SETTINGS, env),
       ...fixedLimits({ PRIVATE_KEY_TICKS }, env),
     }
-    this.#listedMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
+    this.#entryLifetimeMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
     this.#tables = new Tables(ctx.storage, migrations)
 
     const db = this.#tables.read()
@@ -48,7 +53,7 @@ export class HopDirectory implements HopDirectoryService {
 
   /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
-    const rows = this.#current()
+    const rows = this.#removeExpired()
 
     // Everyone gets the same list during one polling period (a round). If the list could change
     // during a round, a hop could identify users by serving each of them a different key.
@@ -76,32 +81,39 @@ export class HopDirectory implements HopDirectoryService {
    * Registers a hop or renews its entry, and returns its layer. Returns undefined if no layer has a
    * free slot for it.
    */
-  renew(
-    peer: Pick<Hop, 'id' | 'asn' | 'country'>,
-    { layer: wanted, users, records }: HopApplication,
-  ): Layer | undefined {
+  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined {
+    const { users, records } = application
+
+    // An empty setting allows anyone to be a hop.
     const allowed = this.#settings.PRIVATE_HOPS
     if (allowed.length > 0 && !allowed.includes(peer.id)) {
       return undefined
     }
 
-    const others = this.#current()
+    const others = this.#removeExpired()
       .map(({ hop }) => hop)
       .filter(({ id }) => id !== peer.id)
-    const { hop: known, stored = [] } = this.#rows.get(peer.id) ?? {}
-    const keepsSlot = known?.asn === peer.asn && (wanted ?? known.layer) === known.layer
-    const layer = keepsSlot ? known.layer : layerFor(others, peer.asn, wanted)
+    const row = this.#rows.get(peer.id)
+    const known = row?.hop
+    const stored = row?.stored ?? []
+
+    // A listed hop keeps its slot, unless it wants another layer or has moved to another autonomous
+    // system (ASN), whose share of each layer is limited.
+    const wantsOtherLayer = application.layer != null && application.layer !== known?.layer
+    const keepsSlot = known?.asn === peer.asn && !wantsOtherLayer
+    const layer = keepsSlot ? known.layer : layerFor(others, peer.asn, application.layer)
     if (layer === undefined) {
       return undefined
     }
 
     const nowMs = Date.now()
+    // Readers download the records only if they have changed, so unchanged ones keep their time.
     const recordsAtMs = known?.records.join() === records.join() ? known.recordsAtMs : nowMs
     this.#save({
       id: peer.id,
       hop: { ...peer, layer, users, records, recordsAtMs },
       renewedAtMs: nowMs,
-      stored: stored.filter(({ atMs }) => nowMs - atMs < this.#listedMs),
+      stored: stored.filter(({ atMs }) => nowMs - atMs < this.#entryLifetimeMs),
     })
 
     return layer
@@ -153,9 +165,9 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /** Deletes the hops that have not renewed their entries in time, and returns the others. */
-  #current(): Row[] {
+  #removeExpired(): Row[] {
     for (const [id, { renewedAtMs }] of this.#rows) {
-      if (Date.now() - renewedAtMs >= this.#listedMs) {
+      if (Date.now() - renewedAtMs >= this.#entryLifetimeMs) {
         this.#rows.delete(id)
         this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
       }

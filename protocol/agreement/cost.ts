@@ -7,7 +7,7 @@ import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
 
-const cost = (rows: number, bytes: number): Cost => ({
+const cost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
   rows,
   bytes,
   retentionDays: RETENTION_DAYS_MAX,
@@ -17,7 +17,7 @@ const cost = (rows: number, bytes: number): Cost => ({
  * The cost of creating an agreement, which covers the edge's key, the founding record and an entry
  * in the backup catalog.
  */
-export const NEW_AGREEMENT_COST = cost(8, 24_576)
+export const NEW_AGREEMENT_COST = cost({ rows: 8, bytes: 24_576 })
 /**
  * Rows budgeted per decision. They cover writing and deleting the proposal and its offer.
  * They also cover the decision, the key's entry and index, the current decision number and a
@@ -33,14 +33,16 @@ export function costOfMessage(message: Message, length: number, epoch: Epoch): C
   // The size counts twice, because the value is stored both in the decision and in the entry for
   // its key.
   if (message.kind === 'proposal') {
-    return cost(DECISION_ROWS, 2 * length + epoch.quorum * SIZES.signature)
+    const votesBytes = epoch.quorum * SIZES.signature
+    return cost({ rows: DECISION_ROWS, bytes: 2 * length + votesBytes })
   }
 
+  // A member uploads a decision that the validators have made without the edge.
   if (message.kind === 'certificate' && message.phase === 'commit') {
-    return cost(DECISION_ROWS, 2 * length)
+    return cost({ rows: DECISION_ROWS, bytes: 2 * length })
   }
 
   return undefined
 }
 
-export const costOfFounding = (length: number) => cost(1, length)
+export const costOfFounding = (length: number) => cost({ rows: 1, bytes: length })

@@ -1,5 +1,6 @@
 // Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
-// what. The edge and every peer each have a ledger.
+// what. The edge and every peer each have a ledger. A *vertex* is a signed proposal of a value for
+// a key, and *validators* are the members who propose and vote.
 //
 // Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
 // all members approve them automatically.
@@ -36,6 +37,7 @@ export class Epoch {
   constructor({ id, key, value, validators = [], devices = [], seen }: Vertex) {
     this.id = id
     this.seen = seen
+    // A founding list begins with the id of the edge.
     this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
     this.#members = new Set(this.members)
     this.namesValidators = validators.length > 0
@@ -81,15 +83,21 @@ export interface LedgerEntries {
 
 /** The reason why the rules do not allow a vertex to be decided. */
 export type Objection =
+  /** The key, or a validator's device, has changed since the proposer last looked. */
   | 'conflict'
+  /** The proposer has seen a decision that this ledger does not have yet. */
   | 'unknown-past'
+  /** The proposer has no vote, or is banned. */
   | 'not-a-validator'
+  /** The key is reserved for a moderator, the edge or another member. */
   | 'restricted'
+  /** The key's built-in rules do not allow the value. */
   | 'invalid'
   | 'withdrawn'
 
 export class Ledger {
   readonly founding: Vertex
+  /** The id of the key with which the edge signs in this agreement. */
   readonly edge: string
   epoch: Epoch
   /** The number of the decision in progress. The founding vertex is decision 0. */
@@ -128,7 +136,7 @@ export class Ledger {
   }
 
   isBanned(peerOrUser: string): boolean {
-    return this.#value(`ban/${peerOrUser}`) === true
+    return this.#decidedValue(`ban/${peerOrUser}`) === true
   }
 
   /**
@@ -138,11 +146,14 @@ export class Ledger {
    * devices agree on it without communicating.
    */
   deviceOf(peer: string): string | undefined {
-    const moved = this.#entries.get(`device/${peer}`)
-    const isNewer = moved !== undefined && moved.number > this.epoch.seen
-    return isNewer && this.epoch.isValidator(peer)
-      ? (moved.value as string)
-      : this.epoch.devices.get(peer)
+    // The member list names a device. A move that the list's proposer had not seen overrides it.
+    const move = this.#entries.get(`device/${peer}`)
+    const isNewerThanList = move !== undefined && move.number > this.epoch.seen
+    if (isNewerThanList && this.epoch.isValidator(peer)) {
+      return move.value as string
+    }
+
+    return this.epoch.devices.get(peer)
   }
 
   /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
@@ -164,7 +175,8 @@ export class Ledger {
       return 'invalid'
     }
 
-    if (isHousekeeping(key) && key.split('/')[1] !== proposer) {
+    const isAboutOtherMember = isHousekeeping(key) && key.split('/')[1] !== proposer
+    if (isAboutOtherMember) {
       return 'restricted'
     }
 
@@ -172,6 +184,7 @@ export class Ledger {
       return 'conflict'
     }
 
+    // The edge chooses a network's members, but may replace only a few with each decision.
     if (this.isNetworkWide && key === 'members') {
       const isAllowed = proposer === this.edge && this.#isSmallChange(value as string[])
       return isAllowed ? undefined : 'restricted'
@@ -198,6 +211,7 @@ export class Ledger {
 
     this.open.set(vertex.id, vertex)
 
+    // With so few proposals in total, no proposer can be over its limit.
     if (this.open.size <= OPEN_PROPOSALS_MAX) {
       return undefined
     }
@@ -241,7 +255,7 @@ export class Ledger {
     return closed
   }
 
-  #value(key: string): unknown {
+  #decidedValue(key: string): unknown {
     return this.#entries.get(key)?.value
   }
 
@@ -251,8 +265,8 @@ export class Ledger {
 
   /** While the agreement has no owner, every validator may moderate. */
   #mayModerate(peer: string): boolean {
-    const owner = this.#value('owner') ?? peer
-    return owner === peer || this.#value(`role/${peer}`) === 'moderator'
+    const owner = this.#decidedValue('owner')
+    return owner == null || owner === peer || this.#decidedValue(`role/${peer}`) === 'moderator'
   }
 
   /**
@@ -280,7 +294,8 @@ export class Ledger {
     const removed = members.length - remaining
     const added = next.length - remaining
 
-    return this.number === 1 || removed + added <= changesMax(members.length)
+    const isFirstList = this.number === 1
+    return isFirstList || removed + added <= changesMax(members.length)
   }
 }
 

@@ -18,9 +18,11 @@ const BLOCK_MEMBERS_MAX = 4
  */
 const MEMBER_SENIORITY_MS = 2 ** 40
 
+/** A connected peer that could become a member. */
 export interface Applicant {
   readonly peer: string
   readonly userId: string | undefined
+  /** A hash of the peer's block of IP addresses. Empty if the address is unknown. */
   readonly block: string
   readonly connectedForMs: number
 }
@@ -32,16 +34,16 @@ export interface Applicant {
 export function nextMembers(
   members: readonly string[],
   connected: readonly Applicant[],
-  ageMs: number,
+  ageMinMs: number,
 ): readonly string[] | undefined {
-  const wanted = chooseApplicants(members, connected, ageMs)
+  const wanted = chooseApplicants(members, connected, ageMinMs)
 
   if (members.length === 0) {
     return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
   }
 
   // Remove absent members first, because each of them brings the agreement closer to losing its
-  // quorum.
+  // quorum. The list never shrinks below the minimum, though.
   const leaving = members
     .filter((peer) => !wanted.has(peer))
     .slice(0, members.length - NETWORK_MEMBERS_MIN)
@@ -76,6 +78,7 @@ function chooseApplicants(
       continue
     }
 
+    // A peer with neither a user nor a known address is in a group of its own.
     const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
     const groupSize = groupSizes.get(group) ?? 0
     const groupSizeMax = userId === undefined ? BLOCK_MEMBERS_MAX : 1

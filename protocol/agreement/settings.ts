@@ -15,10 +15,11 @@ export interface Caller {
   readonly connectionId: string
   /** A keyed hash of the caller's address block. Empty if addresses are not limited. */
   readonly block: string
-  /** The pass that was just issued to the caller, or an empty string. */
+  /** The admission pass that was just issued to the caller. Empty if it needed no new one. */
   readonly pass: string
 }
 
+/** Defines a setting whose value is a comma-separated list of room names or patterns. */
 const roomList = (purpose: string) =>
   text(purpose, '', 'must be a list of rooms, separated by commas', (list) => {
     const patterns = list
@@ -52,10 +53,10 @@ export const AGREEMENT_LOG_LIMITS = {
  * A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms.
  */
 export function matchesRoom(patterns: readonly string[], room: string): boolean {
-  const isPrefix = (pattern: string) =>
+  const matchesWildcard = (pattern: string) =>
     pattern.endsWith('*') && room.startsWith(pattern.slice(0, -1))
 
-  return patterns.includes(room) || (!isReservedName(room) && patterns.some(isPrefix))
+  return patterns.includes(room) || (!isReservedName(room) && patterns.some(matchesWildcard))
 }
 
 export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_ROOMS', string>>

@@ -5,6 +5,7 @@
 export interface Vertex {
   /** The hash of `bytes`, as base64url. */
   readonly id: string
+  /** The id of the agreement. A founding vertex has a hash of the room's name instead. */
   readonly agreement: string
   readonly proposer: string
   /** The time on the proposer's clock. No decision depends on it. */
@@ -22,16 +23,21 @@ export interface Vertex {
   readonly validators?: readonly string[]
   /** In a list of members, the device that votes for each validator. See `Ledger.deviceOf`. */
   readonly devices?: readonly string[]
+  /** The whole encoded vertex, including the signature. */
   readonly bytes: Uint8Array
 }
 
+/** The steps of a vote. A leader offers a vertex, and the validators then vote on it twice. */
 export type Phase = 'offer' | 'prepare' | 'commit'
 
 /** The signed part of a vote. */
 export interface Ballot {
   readonly phase: Phase
+  /** Decisions are numbered consecutively. */
   readonly number: number
+  /** The attempt at this decision. Each round has another leader, and the edge leads round 0. */
   readonly round: number
+  /** The id of the vertex. */
   readonly vertex: string
 }
 
@@ -55,12 +61,14 @@ export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly votes: readonly Signed[]
 }
 
+/** A validator's report of where it stands, from which a leader chooses what to offer. */
 export interface Status {
   readonly kind: 'status'
   /** The number of the decision that the sender is working on. */
   readonly number: number
   /** The round that the sender has requested to move to. */
   readonly round: number
+  /** The ids of all open proposals that the sender approves. */
   readonly approved: readonly string[]
 }
 
@@ -69,11 +77,14 @@ export type Message =
   | Certificate
   | Status
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
-  /** Requests everything from this decision number onwards. */
+  /**
+   * Requests everything from this decision number onwards. With `takesCheckpoint`, the edge may
+   * leave out decisions that later ones have replaced.
+   */
   | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
   /**
    * Carries the number of the decision in progress. It ends the edge's response to `sync`, and is a
-   * peer's response to an outdated status.
+   * peer's response to an outdated status. `isFull` means that the edge stores no more decisions.
    */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
   /**

@@ -1,5 +1,8 @@
 // Counts the approvals and the votes of validators on behalf of whoever leads a round, which is
 // either the edge or a validator.
+//
+// An *approval* is an unsigned statement that a validator would vote for a proposal (a *vertex*).
+// *Votes* are signed, and a quorum of them forms a certificate.
 
 import type { Epoch, Ledger } from './ledger.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'
@@ -10,17 +13,18 @@ import type { Certificate, Phase, Vertex, Vote } from './types.ts'
  */
 export class Approvals {
   readonly #byMember = new Map<string, ReadonlySet<string>>()
+  /** How many members approve each vertex, by its id. */
   readonly #counts = new Map<string, number>()
 
   /** Replaces all approvals of the member. */
   set(member: string, vertices: readonly string[]): void {
     for (const id of this.#byMember.get(member) ?? []) {
-      this.#count(id, -1)
+      this.#adjustCount(id, -1)
     }
 
     const approved = new Set(vertices)
     for (const id of approved) {
-      this.#count(id, 1)
+      this.#adjustCount(id, 1)
     }
 
     this.#byMember.set(member, approved)
@@ -36,7 +40,7 @@ export class Approvals {
     return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= needed)
   }
 
-  #count(id: string, change: number): void {
+  #adjustCount(id: string, change: number): void {
     const count = (this.#counts.get(id) ?? 0) + change
     if (count === 0) {
       this.#counts.delete(id)
@@ -61,11 +65,13 @@ export class Tally {
     bySigner.set(vote.signer, vote)
     this.#votes.set(phase, bySigner)
 
+    // An offer needs only the leader's own signature.
     const needed = phase === 'offer' ? 1 : epoch.quorum
     if (bySigner.size < needed) {
       return undefined
     }
 
+    // The count must match exactly, so that further votes do not produce the certificate again.
     const votes = [...bySigner.values()].filter((counted) => counted.vertex === vertex.id)
     if (votes.length !== needed) {
       return undefined

@@ -35,7 +35,9 @@ const FRAME = t.union({
      */
     roundTrips: perPeer(t.record({ peer: text, ms: t.u16 })),
   },
+  /** The coordinator's heartbeat to a peer that is waiting for a group. */
   wait: { tag: text },
+  /** Takes back a `ready` frame. */
   cancel: { tag: text },
   /**
    * Starts a round. `ticket` repeats the ticket from the recipient's `ready` frame. `timeMs` is the
@@ -56,6 +58,7 @@ const FRAME = t.union({
    * bit set for each member whose values are included.
    */
   values: { tag: text, id: t.u32, step: t.u8, counted: t.u32, data: t.rest },
+  /** Requests the previous average that has this hash. `base` is the answer. */
   load: { tag: text, base: text },
   /** `data` is empty if the peer no longer has the requested base. */
   base: { tag: text, data: t.rest },
@@ -64,9 +67,12 @@ const FRAME = t.union({
   task: { job: t.u32, index: t.u32, traceId: t.bytes(TRACE_ID_BYTES), name: text, data: t.rest },
   /** Unless the status is `done`, `data` holds an error message. */
   result: { job: t.u32, index: t.u32, status: t.oneOf('done', 'threw', 'declined'), data: t.rest },
+  /** Tells a job's owner that the sender is still working on its tasks. */
   heartbeat: {},
+  /** Cancels all tasks of the job that the recipient is running or has queued. */
   drop: { job: t.u32 },
 
+  /** Asks the recipient to store a copy of a checkpoint. `replicated` is the answer. */
   replicate: { cid: text },
   replicated: { cid: text, isStored: t.flag },
 })

@@ -43,6 +43,7 @@ export type SchedulerInput =
 export type SchedulerEffect =
   | { readonly kind: 'start' | 'terminate'; readonly worker: number }
   | { readonly kind: 'run'; readonly worker: number; readonly task: Task }
+  /** Send the outcome to the peer that the task came from. */
   | { readonly kind: 'answer'; readonly task: Task; readonly outcome: TaskOutcome }
   | { readonly kind: 'heartbeat'; readonly to: string }
 
@@ -214,6 +215,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
       this.#terminate(worker)
       this.#finish(worker, { status, result: input.message })
     } else if (worker.names === undefined) {
+      // The worker has just called `serve`, and can take the task that it was started for.
       worker.names = input.names
       this.#run(worker, nowMs)
     }

@@ -1,6 +1,9 @@
 // Computes what a decision means. A *batch* is the set of vertices that one decision makes final.
 // Its order, the outcome of each vertex and the next checkpoint depend only on the tips, the
 // previous checkpoint and the application's `apply`, so all members get the same result.
+//
+// A *vertex* is one signed change. The *tips* of a batch are its vertices without children, from
+// which all others can be found. A *checkpoint* is the state of the data after a batch.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import * as t from '../core/base/codec.ts'
@@ -52,7 +55,10 @@ export const copyData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<str
  * alone tells that.
  */
 export const isExpired = (id: string, number: number): boolean =>
-  Number.parseInt(id, 10) + LIFETIME_CHECKPOINTS <= number
+  checkpointOfId(id) + LIFETIME_CHECKPOINTS <= number
+
+/** An id begins with the number of the newest checkpoint that its author knew. */
+const checkpointOfId = (id: string): number => Number.parseInt(id, 10)
 
 /** Returns the ids of those vertices that have no child among them. */
 export function findTips(vertices: readonly Vertex[]): string[] {
@@ -68,6 +74,7 @@ export function computeOutcome(
 ): Outcome {
   const applied = applyWhatFits(before, vertices, apply)
 
+  // Final ids are remembered until they expire, so that no vertex is applied twice.
   const number = before.number + 1
   const finalIds = [...before.recent, ...vertices.map(({ id }) => id)]
   const recent = finalIds.filter((id) => !isExpired(id, number))
@@ -127,6 +134,7 @@ function applyWhatFits(
   return applied
 }
 
+/** Returns undefined if the data is too large for a checkpoint. */
 function encodeData(map: Map<string, unknown>): Uint8Array | undefined {
   try {
     const data = encodeCbor([map], 'data')

@@ -1,4 +1,7 @@
 // The limits of a DAG.
+//
+// A *vertex* is one signed change, and a *batch* is the set of vertices that one decision makes
+// final. Its *tips* are those without children. *Validators* are the members who vote.
 
 import { KIB, MIB } from '../core/base/units.ts'
 

@@ -1,5 +1,8 @@
 // The state machine of one member of a DAG. The host verifies signatures, and connects the machine
-// to the agreement.
+// to the agreement. A *vertex* is one signed change. A *batch* is the set of vertices that one
+// decision makes final, and is proposed as a *summary*, which names its *tips*, the vertices
+// without children. A *checkpoint* is the state after a batch. The *pool* holds the pending
+// vertices.
 //
 // An author sends each vertex to all validators at once. They take turns to propose the pending
 // vertices as the next batch. A validator approves a proposal only once it holds every ancestor of
@@ -15,27 +18,15 @@
 // if they have been pruned.
 
 import * as t from '../core/base/codec.ts'
-import type { Machine, Random } from '../core/base/machine-interface.ts'
+import type { Machine } from '../core/base/machine-interface.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
 import { NEVER } from '../core/base/units.ts'
-import {
-  type Apply,
-  type Batch,
-  computeOutcome,
-  FIRST_CHECKPOINT,
-  type Outcome,
-  totalBytes,
-} from './batch.ts'
+import { type Batch, computeOutcome, FIRST_CHECKPOINT, type Outcome, totalBytes } from './batch.ts'
 import * as wire from './crypto/wire.ts'
-import {
-  answerRateFor,
-  HISTORY_BYTES_MAX,
-  hostileMax,
-  LIFETIME_CHECKPOINTS,
-  type Roles,
-} from './limits.ts'
+import { answerRateFor, HISTORY_BYTES_MAX, hostileMax, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type FindVertex, Pool } from './pool.ts'
 import { type Peer, RequestSchedule, WAIT_MIN_MS } from './requests.ts'
+import type { Context, Effect, Input, Proposal } from './types.ts'
 
 /** How often the machine checks its deadlines while it has ready vertices. */
 const TICK_MS = 100
@@ -57,52 +48,11 @@ const SKIP_WAIT_MS = 12_000
  */
 const OVERDUE_CHECKPOINTS = 4
 
-/** What the machine reads from the agreement and the application. */
-export interface Context extends Roles {
-  readonly self: string
-  readonly batchMs: number
-  readonly random: Random
-  readonly apply: Apply
-  validate(vertex: wire.Vertex): boolean
-  /** The endpoints of members that are present, including our own other tabs and devices. */
-  peers(): readonly Peer[]
-  /** True if this tab votes, and the agreement has a quorum. */
-  mayPropose(): boolean
-  /** True while messages from validators are waiting for verification. */
-  hasBacklog(): boolean
-  isOpen(proposal: string): boolean
-  /**
-   * True until the application has its handle. Until then, it misses nothing if we skip to a
-   * checkpoint.
-   */
-  isOpening(): boolean
-}
-
-export type Input =
-  | (wire.Message & { readonly from: Peer })
-  | { readonly kind: 'restore'; readonly stored: wire.Message }
-  | { readonly kind: 'append'; readonly vertex: wire.Vertex }
-  /** The agreement asks whether we approve a proposal, or has decided it. */
-  | { readonly kind: 'asked' | 'decided'; readonly proposal: Proposal }
-  | { readonly kind: 'membersChanged' | 'proposalFailed' | 'wake' }
-
-export type Effect =
-  | { readonly kind: 'send'; readonly to: Peer; readonly message: wire.Message }
-  | { readonly kind: 'ready'; readonly vertex: wire.Vertex }
-  | { readonly kind: 'propose'; readonly summary: Uint8Array }
-  /** The host stores the batch, and then approves the proposal. */
-  | { readonly kind: 'approve'; readonly id: string; readonly batch: Batch }
-  /** `batch` is undefined if we have skipped to this checkpoint. */
-  | { readonly kind: 'checkpoint'; readonly checkpoint: wire.Checkpoint; readonly batch?: Batch }
-  | { readonly kind: 'dropped'; readonly reason: 'invalid' | 'over-window' | 'rate-limited' }
-  /**
-   * Our `apply` has computed something other than what the members decided, so we cannot continue.
-   */
-  | { readonly kind: 'mismatch' }
-
-type Proposal = { readonly id: string; readonly proposer: string; readonly value: unknown }
 /** A summary that was proposed or decided. */
-type Claim = t.Infer<typeof wire.SUMMARY> & { readonly digest: string; readonly proposer: string }
+type ProposedBatch = t.Infer<typeof wire.SUMMARY> & {
+  readonly digest: string
+  readonly proposer: string
+}
 type Sync = Extract<wire.Message, { kind: 'sync' }>
 
 export class DagMachine implements Machine<Input, Effect> {
@@ -113,9 +63,9 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly #context: Context
   readonly #effects: Effect[] = []
   /** The decisions after our checkpoint, by number. */
-  readonly #decided = new Map<number, Claim>()
+  readonly #decided = new Map<number, ProposedBatch>()
   /** The proposals that we have not approved yet, by id. */
-  readonly #unapproved = new Map<string, Claim>()
+  readonly #unapproved = new Map<string, ProposedBatch>()
   /**
    * The batches that may be decided next, by digest. None is dropped before the decision, because
    * it may be locked.
@@ -125,14 +75,19 @@ export class DagMachine implements Machine<Input, Effect> {
    * We compute one proposal of each member for each decision. That bounds the work and memory that
    * a hostile proposer can cost us.
    */
-  readonly #proposers = new Set<string>()
+  readonly #computedProposers = new Set<string>()
+  /** The token bucket that limits each member's requests. */
   readonly #syncBuckets = new Map<string, number>()
   /** The validators who have sent us a later checkpoint in place of the next batch. */
   readonly #skippers = new Set<string>()
+  /** From this time on, we accept a checkpoint in place of the batch. */
   #skipAtMs = NEVER
+  /** Whether we have proposed, and approved, a batch for the next decision. */
   #hasProposed = false
   #hasApproved = false
+  /** The start of the turns in which we approve each proposer's batch. */
   #votingBeganAtMs = NEVER
+  /** The start of the turns that decide when we propose. It is set once a vertex is ready. */
   #turnsBeginAtMs = NEVER
   readonly #requests = new RequestSchedule()
 
@@ -149,6 +104,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const checkpointBefore = this.checkpoint
     this.#handle(input, nowMs)
 
+    // Received vertices can complete a batch even if the pool has no room for them.
     const vertices = input.kind === 'vertices' ? input.vertices : []
     const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
     const find: FindVertex = (id) => pool.pending.get(id) ?? received.get(id)
@@ -181,33 +137,19 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#request(input.from, 'behind')
     }
 
-    if (this.#requests.takeTurn(nowMs, this.#context.hasBacklog)) {
-      this.#sync()
+    if (this.#requests.tryBeginRequest(nowMs, this.#context.hasBacklog)) {
+      this.#requestMissing()
     }
 
     this.#planWake(nowMs)
     return this.#effects.splice(0)
   }
 
-  #planWake(nowMs: number): void {
-    const { pool } = this
-    const requests = this.#requests
-
-    const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
-    if (hasWork) {
-      requests.plan(nowMs + requests.waitMs)
-      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
-    } else {
-      requests.atMs = NEVER
-      this.wakeAtMs = undefined
-    }
-  }
-
   #handle(input: Input, nowMs: number): void {
     switch (input.kind) {
       case 'restore':
         if (input.stored.kind === 'checkpoint') {
-          this.#advance(input.stored.checkpoint)
+          this.#adoptCheckpoint(input.stored.checkpoint)
         } else if (input.stored.kind === 'vertices') {
           this.#addCandidate(input.stored.vertices)
         }
@@ -224,14 +166,14 @@ export class DagMachine implements Machine<Input, Effect> {
         return
 
       case 'sync':
-        return this.#answer(input.from, input, nowMs)
+        return this.#answerSync(input.from, input, nowMs)
 
       case 'checkpoint':
         return this.#skipTo(input.checkpoint, input.from, nowMs)
 
       case 'asked':
       case 'decided':
-        return this.#receiveClaim(input.kind, input.proposal, nowMs)
+        return this.#receiveProposal(input.kind, input.proposal, nowMs)
 
       case 'membersChanged':
         return this.#beginTurns()
@@ -242,23 +184,21 @@ export class DagMachine implements Machine<Input, Effect> {
     }
   }
 
-  #receiveClaim(kind: 'asked' | 'decided', { id, proposer, value }: Proposal, nowMs: number): void {
-    const summary = wire.decodeValue(wire.SUMMARY, value)
-    if (summary === undefined || summary.number <= this.checkpoint.number) {
-      return
-    }
+  #planWake(nowMs: number): void {
+    const { pool } = this
+    const requests = this.#requests
 
-    // Vertices are sent only to validators, so nobody else need wait for them.
-    const waitMs = this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0
-    this.#requests.plan(nowMs + waitMs)
-
-    const claim = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
-    if (kind === 'asked') {
-      this.#unapproved.set(id, claim)
+    const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
+    if (hasWork) {
+      requests.plan(nowMs + requests.waitMs)
+      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
     } else {
-      this.#decided.set(claim.number, claim)
+      requests.atMs = NEVER
+      this.wakeAtMs = undefined
     }
   }
+
+  // ---- vertices and batches ---------------------------------------------------------------------
 
   /**
    * Adds a vertex to the pool if there is room for it. Returns false if it is invalid, or if we
@@ -280,6 +220,42 @@ export class DagMachine implements Machine<Input, Effect> {
     return isValid
   }
 
+  #receiveProposal(
+    kind: 'asked' | 'decided',
+    { id, proposer, value }: Proposal,
+    nowMs: number,
+  ): void {
+    const summary = wire.decodeValue(wire.SUMMARY, value)
+    if (summary === undefined || summary.number <= this.checkpoint.number) {
+      return
+    }
+
+    // Vertices are sent only to validators, so nobody else need wait for them.
+    const waitMs = this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0
+    this.#requests.plan(nowMs + waitMs)
+
+    const proposed = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
+    if (kind === 'asked') {
+      this.#unapproved.set(id, proposed)
+    } else {
+      this.#decided.set(proposed.number, proposed)
+    }
+  }
+
+  /**
+   * Returns what really follows from the proposed tips, or undefined if some of their ancestors are
+   * missing.
+   */
+  #computeProposed({ digest, tips }: ProposedBatch, find: FindVertex): Outcome | undefined {
+    const known = this.#candidates.get(digest)
+    if (known !== undefined) {
+      return known
+    }
+
+    const vertices = this.pool.ancestry(tips, find)
+    return vertices && this.#addCandidate(vertices)
+  }
+
   /**
    * Computes the outcome of vertices that are in their final order, and keeps it until the next
    * decision.
@@ -290,19 +266,7 @@ export class DagMachine implements Machine<Input, Effect> {
     return outcome
   }
 
-  /**
-   * Returns what really follows from the claim's tips, or undefined if some of their ancestors are
-   * missing.
-   */
-  #compute({ digest, tips }: Claim, find: FindVertex): Outcome | undefined {
-    const known = this.#candidates.get(digest)
-    if (known !== undefined) {
-      return known
-    }
-
-    const vertices = this.pool.ancestry(tips, find)
-    return vertices && this.#addCandidate(vertices)
-  }
+  // ---- proposing and approving ------------------------------------------------------------------
 
   /** Proposes the ready vertices once it is our turn. */
   #propose(nowMs: number): void {
@@ -311,7 +275,9 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     const { self, batchMs, mayPropose } = this.#context
-    if (this.#turnsBeginAtMs === NEVER) {
+    // The first ready vertex starts the clock. We collect more for `batchMs`, unless it is overdue.
+    const hasStartedClock = this.#turnsBeginAtMs !== NEVER
+    if (!hasStartedClock) {
       // The vertices are listed in the order in which they became ready.
       const [readySince = 0] = this.pool.ready.values()
       const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
@@ -337,6 +303,41 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#effects.push({ kind: 'propose', summary: batch.summary })
   }
 
+  /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
+  #vote(find: FindVertex, nowMs: number): void {
+    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
+
+    for (const [id, proposed] of this.#unapproved) {
+      const isCurrent = proposed.number === this.checkpoint.number + 1
+      const needsComputing = !this.#candidates.has(proposed.digest)
+      const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
+      if (!isCurrent || isOverLimit) {
+        this.#unapproved.delete(id)
+        continue
+      }
+
+      const batch = this.#computeProposed(proposed, find)?.batch
+      if (batch === undefined) {
+        continue
+      }
+
+      this.#computedProposers.add(proposed.proposer)
+      if (batch.digest !== proposed.digest) {
+        continue
+      }
+
+      // If we approved proposals out of turn, a quick hostile proposer could win every decision,
+      // and omit a vertex until it expires.
+      if (nowMs < this.#votingBeganAtMs + this.#turnWaitMs(proposed.proposer)) {
+        continue
+      }
+
+      this.#unapproved.delete(id)
+      this.#hasApproved = true
+      this.#effects.push({ kind: 'approve', id, batch })
+    }
+  }
+
   /** Returns how long a validator must wait for its turn. One that is not here comes last. */
   #turnWaitMs(member: string): number {
     const others = this.#validatorPeers().map(({ id }) => id)
@@ -348,49 +349,31 @@ export class DagMachine implements Machine<Input, Effect> {
     return turn * TURN_MS
   }
 
-  /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
-  #vote(find: FindVertex, nowMs: number): void {
-    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
-
-    for (const [id, claim] of this.#unapproved) {
-      const isCurrent = claim.number === this.checkpoint.number + 1
-      const isSurplus = this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest)
-      if (!isCurrent || isSurplus) {
-        this.#unapproved.delete(id)
-        continue
-      }
-
-      const batch = this.#compute(claim, find)?.batch
-      if (batch === undefined) {
-        continue
-      }
-
-      this.#proposers.add(claim.proposer)
-      if (batch.digest !== claim.digest) {
-        continue
-      }
-
-      // If we approved proposals out of turn, a quick hostile proposer could win every decision,
-      // and omit a vertex until it expires.
-      if (nowMs < this.#votingBeganAtMs + this.#turnWaitMs(claim.proposer)) {
-        continue
-      }
-
-      this.#unapproved.delete(id)
-      this.#hasApproved = true
-      this.#effects.push({ kind: 'approve', id, batch })
-    }
+  /**
+   * Lets everyone propose again. That is also needed when the members change, because new ones
+   * reject the vertices of former ones.
+   */
+  #beginTurns(): void {
+    this.pool.prune(this.checkpoint, this.#context.members())
+    this.#computedProposers.clear()
+    this.#hasProposed = false
+    this.#hasApproved = false
+    this.#turnsBeginAtMs = NEVER
+    this.#votingBeganAtMs = NEVER
+    this.#requests.reset()
   }
+
+  // ---- following decisions ----------------------------------------------------------------------
 
   /** Applies the next decision, and returns true if that was possible. */
   #replayNext(find: FindVertex): boolean {
-    const claim = this.#decided.get(this.checkpoint.number + 1)
-    const outcome = claim && this.#compute(claim, find)
+    const proposed = this.#decided.get(this.checkpoint.number + 1)
+    const outcome = proposed && this.#computeProposed(proposed, find)
     if (outcome === undefined) {
       return false
     }
 
-    if (outcome.batch.digest !== claim?.digest) {
+    if (outcome.batch.digest !== proposed?.digest) {
       this.#effects.push({ kind: 'mismatch' })
       return false
     }
@@ -402,7 +385,7 @@ export class DagMachine implements Machine<Input, Effect> {
       this.history.shift()
     }
 
-    this.#advance(outcome.checkpoint)
+    this.#adoptCheckpoint(outcome.checkpoint)
     this.#effects.push({ kind: 'checkpoint', ...outcome })
     return true
   }
@@ -412,14 +395,12 @@ export class DagMachine implements Machine<Input, Effect> {
    */
   #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#decided.get(checkpoint.number)
-    if (
-      !decided ||
-      decided.checkpoint !== wire.computeDigest(t.encode(wire.CHECKPOINT, checkpoint))
-    ) {
+    if (decided === undefined) {
       return
     }
 
-    if (!this.#isValidator(from.id)) {
+    const digest = wire.computeDigest(t.encode(wire.CHECKPOINT, checkpoint))
+    if (digest !== decided.checkpoint || !this.#isValidator(from.id)) {
       return
     }
 
@@ -432,7 +413,7 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     this.history.length = 0
-    this.#advance(checkpoint)
+    this.#adoptCheckpoint(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
   }
 
@@ -462,7 +443,7 @@ export class DagMachine implements Machine<Input, Effect> {
     }
   }
 
-  #advance(checkpoint: wire.Checkpoint): void {
+  #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
     this.checkpoint = checkpoint
 
     for (const number of this.#decided.keys()) {
@@ -477,25 +458,13 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#beginTurns()
   }
 
-  /**
-   * Lets everyone propose again. That is also needed when the members change, because new ones
-   * reject the vertices of former ones.
-   */
-  #beginTurns(): void {
-    this.pool.prune(this.checkpoint, this.#context.members())
-    this.#proposers.clear()
-    this.#hasProposed = false
-    this.#hasApproved = false
-    this.#turnsBeginAtMs = NEVER
-    this.#votingBeganAtMs = NEVER
-    this.#requests.reset()
-  }
+  // ---- requesting what we lack ------------------------------------------------------------------
 
   /**
    * Asks one validator for the decided batch that we lack, or else one proposer for its batch. If
    * our vertices are not getting final, it also compares the pending ones with a validator.
    */
-  #sync(): void {
+  #requestMissing(): void {
     const peers = this.#validatorPeers()
     if (this.isBehind) {
       // Once the wait for the batch is running, another copy of the checkpoint is what ends it.
@@ -508,10 +477,10 @@ export class DagMachine implements Machine<Input, Effect> {
     const lacking = [...this.#unapproved.values()].filter(
       ({ digest }) => !this.#candidates.has(digest),
     )
-    const findClaim = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
-    const proposer = this.#requests.choose(peers.filter(findClaim), this.#context.random)
+    const findProposed = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
+    const proposer = this.#requests.choose(peers.filter(findProposed), this.#context.random)
     if (proposer !== undefined) {
-      this.#request(proposer, 'fetch', findClaim(proposer))
+      this.#request(proposer, 'fetch', findProposed(proposer))
     }
 
     const isStuck = this.#requests.waitMs > 2 * TURN_MS
@@ -531,18 +500,20 @@ export class DagMachine implements Machine<Input, Effect> {
   #request(
     peer: Peer,
     reason: Sync['reason'],
-    claim = this.#decided.get(this.checkpoint.number + 1),
+    proposed = this.#decided.get(this.checkpoint.number + 1),
   ): void {
     this.#send(peer, {
       kind: 'sync',
       reason,
       number: this.checkpoint.number,
-      digest: claim?.digest ?? '',
+      digest: proposed?.digest ?? '',
       have: [...this.pool.pending.keys()],
     })
   }
 
-  #answer(peer: Peer, request: Sync, nowMs: number): void {
+  // ---- answering requests -----------------------------------------------------------------------
+
+  #answerSync(peer: Peer, request: Sync, nowMs: number): void {
     const taken = take(this.#syncBuckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
     if (!taken.ok) {
       this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
@@ -550,7 +521,7 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     // Answers also count by their size, because a tiny request can have a large one.
-    const answer = this.#answerTo(peer, request)
+    const answer = this.#buildAnswer(peer, request)
     const bytes =
       answer?.kind === 'checkpoint'
         ? answer.checkpoint.data.length
@@ -570,7 +541,11 @@ export class DagMachine implements Machine<Input, Effect> {
     }
   }
 
-  #answerTo(peer: Peer, request: Sync): Exclude<wire.Message, Sync> | undefined {
+  /**
+   * Returns the vertices that the peer lacks, either of the requested batch or else of the pool. A
+   * peer that is behind gets our checkpoint if we no longer have the batch.
+   */
+  #buildAnswer(peer: Peer, request: Sync): Exclude<wire.Message, Sync> | undefined {
     const { reason, number, digest, have } = request
     const { checkpoint } = this
     const batch =
@@ -587,6 +562,8 @@ export class DagMachine implements Machine<Input, Effect> {
 
     return vertices.length > 0 ? { kind: 'vertices', vertices } : undefined
   }
+
+  // ---- peers ------------------------------------------------------------------------------------
 
   #isValidator(member: string): boolean {
     return this.#context.validators().includes(member)

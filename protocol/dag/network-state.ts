@@ -91,6 +91,7 @@ export function applyChange({ author, value }: Report, nodes: Map<string, Networ
       }
 
       links[peer] = value.roundTripMs
+      // A node that links to the peer takes back its report that the peer has vanished.
       missedBy.delete(author)
       return true
 
@@ -108,6 +109,7 @@ export function applyChange({ author, value }: Report, nodes: Map<string, Networ
         missedBy.add(author)
       }
 
+      // Over a third must report it, so that hostile nodes alone cannot remove an honest one.
       const isConfirmed = value.isGraceful || 3 * missedBy.size > nodes.size
       if (isConfirmed) {
         removeNode(peer, nodes)
@@ -141,13 +143,14 @@ export function changesFor(
 
   for (const [peer, { missedBy }] of nodes) {
     const observed = peer === self ? undefined : observe(peer)
+    const isReachable = typeof observed === 'number'
     const isLinked = peer in links
 
     if (observed === 'absent' && !missedBy.has(self)) {
       changes.push({ type: 'node-left', peer, isGraceful: false })
     } else if (observed === 'unreachable' && isLinked) {
       changes.push({ type: 'link-failed', peer })
-    } else if (typeof observed === 'number' && !isLinked) {
+    } else if (isReachable && !isLinked) {
       changes.push({ type: 'link-established', peer, roundTripMs: Math.round(observed) })
     }
   }

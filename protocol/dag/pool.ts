@@ -4,6 +4,9 @@
 // settled or ready. An expired parent does not hold up its children, so a hostile author cannot
 // take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
 // because the pool is bounded, and each vertex costs a signature check anyway.
+//
+// The *tips* are the vertices without children. A *batch* is what one decision makes final, and a
+// *checkpoint* is the state after a batch.
 
 import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
@@ -15,6 +18,7 @@ const SHARE_SHRINK = 0.8
 export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
+  /** All vertices that are waiting for a decision, whether or not they are ready. */
   readonly pending = new Map<string, Vertex>()
   /**
    * Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come
@@ -22,11 +26,11 @@ export class Pool {
    */
   readonly ready = new Map<string, number>()
   /** The final vertices that have not expired, and the number of our newest checkpoint. */
-  #recent = new Set<string>()
-  #number = 0
+  #recentFinalIds = new Set<string>()
+  #checkpointNumber = 0
 
   isSettled(id: string): boolean {
-    return this.#recent.has(id) || isExpired(id, this.#number)
+    return this.#recentFinalIds.has(id) || isExpired(id, this.#checkpointNumber)
   }
 
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
@@ -46,7 +50,7 @@ export class Pool {
 
       for (const [id, vertex] of this.pending) {
         if (!this.ready.has(id) && this.#isComplete(vertex)) {
-          this.ready.set(id, this.#number)
+          this.ready.set(id, this.#checkpointNumber)
           promoted.push(vertex)
         }
       }
@@ -60,8 +64,8 @@ export class Pool {
    * because nobody would vote for them.
    */
   prune({ number, recent }: Checkpoint, members: readonly string[]): void {
-    this.#number = number
-    this.#recent = new Set(recent)
+    this.#checkpointNumber = number
+    this.#recentFinalIds = new Set(recent)
 
     for (const [id, { author }] of this.pending) {
       if (this.isSettled(id) || !members.includes(author)) {
@@ -84,7 +88,9 @@ export class Pool {
    */
   parentsAfter(previous = ''): string[] {
     const own = this.ready.has(previous) ? [previous] : []
-    const tips = this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recent].slice(-1)
+    // If no vertex is ready, the newest final one keeps the graph connected.
+    const tips =
+      this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
     return [...new Set([...own, ...tips.reverse()])].slice(0, PARENTS_MAX)
   }
 
@@ -140,7 +146,7 @@ export class Pool {
       }
 
       const vertex = find(id)
-      if (vertex === undefined || vertex.seen > this.#number) {
+      if (vertex === undefined || vertex.seen > this.#checkpointNumber) {
         return undefined
       }
 
@@ -156,7 +162,11 @@ export class Pool {
     return [...this.ready.keys()].map((id) => this.pending.get(id) as Vertex)
   }
 
+  /** `seen` is the author's checkpoint. We must have reached it, and must know every parent. */
   #isComplete({ seen, parents }: Vertex): boolean {
-    return seen <= this.#number && parents.every((id) => this.ready.has(id) || this.isSettled(id))
+    return (
+      seen <= this.#checkpointNumber &&
+      parents.every((id) => this.ready.has(id) || this.isSettled(id))
+    )
   }
 }

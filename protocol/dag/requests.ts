@@ -23,9 +23,10 @@ export class RequestSchedule {
   atMs = NEVER
   /** How long to wait before the request after that. */
   waitMs = WAIT_MIN_MS
+  /** Since when a due request has been held back, because messages still await verification. */
   #backlogSinceMs = NEVER
   /** How often we have asked each endpoint since the last checkpoint, by connection id. */
-  readonly #counts = new Map<string, number>()
+  readonly #timesAsked = new Map<string, number>()
 
   /** Makes sure that a request is due no later than `atMs`. */
   plan(atMs: number): void {
@@ -33,7 +34,7 @@ export class RequestSchedule {
   }
 
   /** Returns true if it is time for a request, and then lengthens the next wait. */
-  takeTurn(nowMs: number, hasBacklog: () => boolean): boolean {
+  tryBeginRequest(nowMs: number, hasBacklog: () => boolean): boolean {
     if (nowMs < this.atMs) {
       return false
     }
@@ -53,13 +54,13 @@ export class RequestSchedule {
 
   /** Picks one of the peers that we have asked least often, so that each gets its turn. */
   choose(peers: readonly Peer[], random: Random): Peer | undefined {
-    const timesAsked = ({ connectionId }: Peer) => this.#counts.get(connectionId) ?? 0
+    const timesAsked = ({ connectionId }: Peer) => this.#timesAsked.get(connectionId) ?? 0
     const fewest = Math.min(...peers.map(timesAsked))
     const leastAsked = peers.filter((peer) => timesAsked(peer) === fewest)
 
     const chosen = pickOne(leastAsked, random)
     if (chosen !== undefined) {
-      this.#counts.set(chosen.connectionId, fewest + 1)
+      this.#timesAsked.set(chosen.connectionId, fewest + 1)
     }
 
     return chosen
@@ -69,6 +70,6 @@ export class RequestSchedule {
     this.atMs = NEVER
     this.#backlogSinceMs = NEVER
     this.waitMs = WAIT_MIN_MS
-    this.#counts.clear()
+    this.#timesAsked.clear()
   }
 }

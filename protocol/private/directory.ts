@@ -1,5 +1,8 @@
 // The directory of hops: its entries, its admission rules, and the minimum size of a usable
 // network.
+//
+// A *hop* is a peer that forwards private messages, and a *tick* is the time in which each user
+// sends one packet, called a *cell*.
 
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, LAYER_HOPS_MIN, USERS_MIN } from './limits.ts'
@@ -7,6 +10,9 @@ import { LAYER_HOPS_MAX, LAYER_HOPS_MIN, USERS_MIN } from './limits.ts'
 /** A cell passes through one hop of each layer, in this order. */
 export const LAYERS = ['entry', 'middle', 'delivery'] as const
 export type Layer = (typeof LAYERS)[number]
+
+/** Stands for the autonomous system of a hop whose network the edge cannot tell. */
+export const UNKNOWN_ASN = 0
 
 export interface Hop {
   readonly id: PeerId
@@ -66,7 +72,7 @@ export function hopsIn<SomeHop extends Hop>(hops: readonly SomeHop[], layer: Lay
 export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
   const hasSlot = (layer: Layer) => {
     const listed = hopsIn(hops, layer)
-    const sameAsn = listed.filter((hop) => asn !== 0 && hop.asn === asn).length
+    const sameAsn = listed.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
     const isWithinShare = sameAsn === 0 || 3 * (sameAsn + 1) <= listed.length + 1
 
     return listed.length < LAYER_HOPS_MAX && isWithinShare
@@ -88,6 +94,7 @@ export interface Census {
 
 export const HOPS_MIN = LAYERS.length * LAYER_HOPS_MIN
 
+/** Counts the hops and users, and says whether they are enough to hide who writes to whom. */
 export function takeCensus(listed: readonly Hop[]): Census {
   const countedIn = (layer: Layer) => Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length)
   const hops = LAYERS.reduce((sum, layer) => sum + countedIn(layer), 0)

@@ -5,6 +5,10 @@
 //   status  3 ‖ users 2 ‖ count 1 ‖ digests 64 ‖ hop 32 …
 //                                       entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
+//
+// *Hops* are the peers that forward private messages, in the order entry, middle and delivery. A
+// *cell* is the packet that they forward, and its *box* is the encrypted part. Each user sends one
+// cell per *tick*. Numbers above are sizes in bytes.
 
 import { concat } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -20,6 +24,7 @@ export const PRIVATE_ENVELOPE_BYTES = 16_384
  * access proof.
  */
 export const PUT_HEADER_BYTES = 26
+/** The bytes that one layer of encryption adds. */
 export const SEAL_BYTES = SIZES.kemCiphertext + SIZES.tag
 export const DELIVERY_BOX_BYTES =
   SEAL_BYTES + 1 + PEER_ID_BYTES + PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
@@ -50,6 +55,7 @@ const FRAME = t.union(
         (box) => concat([box, new Uint8Array(MIDDLE_BOX_BYTES - box.length)]),
       ),
     },
+    /** From the salt, a delivery hop derives the id of the user's mailbox. */
     hello: { salt: t.bytes(MAILBOX_SALT_BYTES) },
     status: {
       users: t.u16,

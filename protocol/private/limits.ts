@@ -1,5 +1,8 @@
 // The parameters of private routes. Times are in ticks, so that they keep their proportions when a
 // test shortens the tick.
+//
+// A *tick* is the time in which each user sends one *cell*, a packet of fixed size. A cell passes
+// through three peers, called *hops*, one from each *layer*: entry, middle and delivery.
 
 /**
  * Minimum number of hops per layer and of users in the network. Below either minimum, messages wait
@@ -103,6 +106,7 @@ export const PRIVATE_MESSAGE_BYTES_MAX = 7_000
  * with `queue-full`. Receipts have a separate queue of the same size.
  */
 export const PRIVATE_OUTBOX_MAX = 100
+/** How long an address stays valid after it was issued. */
 export const ADDRESS_DAYS = 30
 /**
  * Maximum number of envelopes that a user deletes in one mailbox request. The rest wait for the

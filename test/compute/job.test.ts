@@ -3,7 +3,8 @@
 import { expect, it } from 'vitest'
 import { MachineRunner } from '../../client/core/base/machine-runner.ts'
 import type { Frame } from '../../protocol/compute/frames.ts'
-import { Job, type JobEffect } from '../../protocol/compute/tasks/machine.ts'
+import { Job } from '../../protocol/compute/tasks/machine.ts'
+import type { JobEffect } from '../../protocol/compute/tasks/types.ts'
 import { World } from '../sim/simulator.ts'
 
 /**

@@ -8,8 +8,9 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Apply, type Batch, computeOutcome, copyData } from '../../protocol/dag/batch.ts'
 import { computeDigest, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
-import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
+import { DagMachine } from '../../protocol/dag/machine.ts'
 import type { Peer } from '../../protocol/dag/requests.ts'
+import type { Effect, Input } from '../../protocol/dag/types.ts'
 import { Random } from '../sim/random.ts'
 
 /** The size of a real vertex with a small value. All simulated vertices share these bytes. */

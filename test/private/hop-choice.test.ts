@@ -28,7 +28,7 @@ function choose(
     ...ports,
   })
 
-  choice.see(hops, 0)
+  choice.update(hops, 0)
 
   for (const id of ids(...avoided)) {
     choice.avoid(id, 10)

@@ -1,5 +1,5 @@
 // The routes of agreements. The Worker admits a peer just as it would to the room, and connects it
-// to the room's log.
+// to the room's *log*, the Durable Object that orders proposals and stores decisions.
 
 import {
   AGREEMENT_SETTINGS,
@@ -76,13 +76,16 @@ function findLog(c: EdgeContext): LogStub | undefined {
   const room = c.req.param('room') ?? ''
   const tag = c.req.query('tag') ?? ''
   const setting = findRoomSetting(env, room)
-  if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS')) {
+  const hasPassword = tag !== ''
+  const allowsPassword = setting === 'AGREEMENT_PASSWORD_ROOMS'
+  if (setting === undefined || (hasPassword && !allowsPassword)) {
     return undefined
   }
 
   return env.AGREEMENT_LOGS.getByName(agreementObjectName(c.get('network'), room, tag))
 }
 
+/** Forwards the WebSocket request to the log, with a header that says who the caller is. */
 async function openLog(c: EdgeContext): Promise<Response> {
   const request = c.req.raw
   const log = findLog(c)

@@ -4,6 +4,10 @@
 // Every peer reads the whole directory, so a request reveals nothing about whom the peer talks to.
 // The mailboxes use mail's Durable Objects under separate ids, so ordinary mail never sees a
 // private message and never sends a receipt for one.
+//
+// *Hops* are the peers that forward private messages, and a *cell* is the fixed-size packet that
+// they forward. The last hop of a route, the delivery hop, puts a message into the recipient's
+// mailbox if the sender asks for that.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -62,7 +66,7 @@ const ListedHop = s.object(
   },
   'ListedHop',
 )
-const stored = s.described(
+const storedIds = s.described(
   'Ids of envelopes that hops have put into mailboxes',
   s.list(s.base64url),
 )
@@ -92,7 +96,7 @@ const directoryRoutes: Routes = {
           tickMs: s.count,
           keyTicks: s.count,
           hops: s.list(ListedHop),
-          stored,
+          stored: storedIds,
         }),
       ),
     },
@@ -128,6 +132,7 @@ const directoryRoutes: Routes = {
       200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
     },
     async handler(c) {
+      // With a time in the far future, the list comes without keys and envelope ids.
       const { hops } = await getDirectory(c).list(Number.MAX_SAFE_INTEGER)
       return c.json({ hops: hops.length, users: takeCensus(hops).users })
     },
@@ -219,6 +224,10 @@ function mailboxAt(c: EdgeContext, id: string): MailboxStub {
   return (c.env as Bindings).MAILBOXES.getByName(name)
 }
 
+/**
+ * Stores an envelope that a delivery hop forwards. The sender never contacts the edge about it, so
+ * it learns of the success from an id in the directory, which everyone reads.
+ */
 async function putForUser(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
   if (put.length !== PUT_BYTES) {
@@ -255,6 +264,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   return c.json({ isStored })
 }
 
+/** Applies the owner's changes to its mailbox, and returns the next page of envelopes. */
 async function syncMailbox(c: EdgeContext): Promise<Response> {
   const request = c.get('body') as s.TypeOf<typeof SyncRequest>
   const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()

@@ -1,5 +1,9 @@
 // Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages
 // that have passed these checks.
+//
+// A *vertex* is a signed proposal, and a *ballot* is what a vote signs. An *epoch* is a period with
+// a fixed list of members. A *proof* is a chain of certificates that leads from a trusted vertex,
+// through each change of members, to one decision.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
 import { concat, utf8 } from '../../core/base/bytes.ts'
@@ -98,7 +102,7 @@ export async function signBallot(
   return concat([key.publicKey, signature])
 }
 
-async function areSigned(
+async function areSignaturesValid(
   crypto: Crypto,
   bytes: Uint8Array,
   votes: readonly Signed[],
@@ -112,17 +116,18 @@ async function areSigned(
   return true
 }
 
-async function areVotes(
+async function areValidatorVotes(
   crypto: Crypto,
   epoch: Epoch,
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
+  // An offer is valid only inside a certificate, never as a vote.
   if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) {
     return false
   }
 
-  return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
+  return areSignaturesValid(crypto, encodeBallot(epoch.id, ballot), votes)
 }
 
 /** The signers must be in ascending order, which ensures that none of them is counted twice. */
@@ -131,10 +136,11 @@ async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate)
   return (
     votes.length === epoch.quorum &&
     isSorted(votes.map(({ signer }) => signer)) &&
-    areVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
+    areValidatorVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
   )
 }
 
+/** Checks the signatures that a message of this kind must carry. */
 async function isAuthentic(
   crypto: Crypto,
   { founding, epoch }: Ledger,
@@ -147,9 +153,10 @@ async function isAuthentic(
   }
 
   if (message.kind === 'vote') {
-    return areVotes(crypto, epoch, message, [message])
+    return areValidatorVotes(crypto, epoch, message, [message])
   }
 
+  // The remaining kinds are not signed. The link or the socket authenticates their sender.
   if (message.kind !== 'certificate') {
     return true
   }
@@ -164,7 +171,7 @@ async function isAuthentic(
   const bytes = ballotBytes(founding.id, epoch, { ...message, vertex: vertex.id })
   return (
     votes.length === 1 &&
-    (await areSigned(crypto, bytes, votes)) &&
+    (await areSignaturesValid(crypto, bytes, votes)) &&
     isSignedFor(crypto, founding.id, vertex)
   )
 }
@@ -184,7 +191,8 @@ export async function checkMessage(
   }
 
   // A vote must be verified against the member list for its decision, and the ledger has that list
-  // only for the current decision.
+  // only for the current decision. A new peer that loads a checkpoint is the exception, because
+  // the edge alone signs those certificates, whatever their number.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isForOtherNumber = hasVotes && parsed.number !== ledger.number
@@ -219,11 +227,13 @@ export async function checkProof(
     return undefined
   }
 
+  // The id of an agreement is the id of its founding vertex, which all later vertices name.
   const agreement = previous.key === 'founding' ? id : previous.agreement
   let last: Certificate | undefined
 
   // Each certificate must be signed by the members that the previous vertex lists.
   for (const certificate of parsed.certificates) {
+    // Only a `members` decision lists members, or the founding vertex at the start of the chain.
     const isFoundingAnchor = previous.key === 'founding' && last === undefined
     if (previous.key !== 'members' && !isFoundingAnchor) {
       return undefined

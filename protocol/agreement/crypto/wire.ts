@@ -4,6 +4,9 @@
 // Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The
 // `identify` functions then add the ids of vertices and signers, which are hashes and can only be
 // computed asynchronously.
+//
+// A *vertex* is a signed proposal of a value for a key. The keys `members` and `founding` hold
+// lists of peer ids, and all other keys hold CBOR.
 
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import * as t from '../../core/base/codec.ts'
@@ -33,7 +36,7 @@ const PEER_LIST = t.list(peerIdCodec)
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
 
-const isList = (key: string) => key === 'members' || key === 'founding'
+const isMemberListKey = (key: string) => key === 'members' || key === 'founding'
 
 /** Returns the members in a list. A founding list begins with the edge, which is not one. */
 const listedMembers = (key: string, peers: readonly string[]) =>
@@ -41,32 +44,35 @@ const listedMembers = (key: string, peers: readonly string[]) =>
 
 /** Returns the peers without duplicates, sorted by the bytes of their ids. */
 export function sortPeers(peers: Iterable<string>): string[] {
-  return [...new Set(peers)].sort((a, b) => (isBefore(a, b) ? -1 : 1))
+  return [...new Set(peers)].sort((a, b) => (sortsBefore(a, b) ? -1 : 1))
 }
 
-function isBefore(a: string, b: string): boolean {
+function sortsBefore(a: string, b: string): boolean {
   const first = parsePeerId(a)
   const second = parsePeerId(b)
-  const difference = first.findIndex((byte, index) => byte !== second[index])
+  const differsAt = first.findIndex((byte, index) => byte !== second[index])
 
-  return (first[difference] ?? 0) < (second[difference] ?? 0)
+  return (first[differsAt] ?? 0) < (second[differsAt] ?? 0)
 }
 
 /** Returns true if the ids are in ascending order, which also means that none is repeated. */
 export const isSorted = (peers: readonly string[]) =>
-  peers.slice(1).every((peer, index) => isBefore(peers[index] as string, peer))
+  peers.slice(1).every((peer, index) => sortsBefore(peers[index] as string, peer))
 
 export function encodeValue(key: string, value: unknown): Uint8Array {
-  if (!isList(key)) {
+  if (!isMemberListKey(key)) {
     return encodeCbor([value], 'value')
   }
 
   return t.encode(PEER_LIST, value as PeerId[])
 }
 
-/** Validates a value. One that the rules do not depend on stays encoded. */
+/**
+ * Validates a value. Member lists and the values that the ledger's rules read, such as bans, are
+ * returned decoded. The application's values stay encoded.
+ */
 function decodeValue(key: string, bytes: Uint8Array): unknown {
-  if (isList(key)) {
+  if (isMemberListKey(key)) {
     const peers = t.decode(PEER_LIST, bytes)
     const members = listedMembers(key, peers)
     const isValid = members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
@@ -85,7 +91,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
 
 /** Returns the decoded value of a vertex, as a copy that the application may modify. */
 export function copyOfValue({ key, value }: Vertex): unknown {
-  if (isList(key)) {
+  if (isMemberListKey(key)) {
     return [...(value as string[])]
   }
 
@@ -123,6 +129,7 @@ const CERTIFICATE = t.record({
   votes: t.list(t.record(SIGNED), { count: t.u16, max: VALIDATORS_MAX }),
 })
 export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
+/** ../types.ts describes each kind of message. */
 export const MESSAGE = t.union({
   proposal: { vertex: VERTEX },
   vote: { ...HEADER, vertex: ID, ...SIGNED },
@@ -167,7 +174,7 @@ export function encodeProof(
 }
 
 function withSortedVotes(certificate: Certificate): Certificate {
-  const votes = certificate.votes.toSorted((a, b) => (isBefore(a.signer, b.signer) ? -1 : 1))
+  const votes = certificate.votes.toSorted((a, b) => (sortsBefore(a.signer, b.signer) ? -1 : 1))
   return { ...certificate, votes }
 }
 
@@ -177,7 +184,8 @@ function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
   const draft = t.decode(DRAFT, bytes.subarray(0, -SIGNED_BYTES))
   const value = decodeValue(draft.key, draft.value)
 
-  if (isList(draft.key)) {
+  // Only a member list may name validators and their devices.
+  if (isMemberListKey(draft.key)) {
     checkValidators(draft.validators, listedMembers(draft.key, value as string[]))
   } else if (draft.validators.length > 0 || draft.devices.length > 0) {
     t.badValue()
@@ -187,11 +195,11 @@ function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
 }
 
 function checkValidators(validators: readonly string[], members: readonly string[]): void {
-  const isValid =
-    validators.length === 0
-      ? members.length <= VALIDATORS_MAX
-      : isSorted(validators) && validators.every((peer) => members.includes(peer))
-  if (!isValid) {
+  // If no validators are named, all members vote.
+  const hasTooManyVoters = validators.length === 0 && members.length > VALIDATORS_MAX
+  const areAllMembers = validators.every((peer) => members.includes(peer))
+
+  if (hasTooManyVoters || !areAllMembers || !isSorted(validators)) {
     t.badValue()
   }
 }

@@ -1,5 +1,10 @@
 // The edge's role in an agreement. It orders proposals, offers one for each decision number, and
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
+//
+// A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
+// validators approves. Their `prepare` votes then form a *lock*, and their `commit` votes make the
+// decision final. The edge leads only round 0. If that fails, validators lead further rounds
+// without it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
@@ -37,11 +42,13 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly wakeAtMs = undefined
   readonly ledger: Ledger
   #effects: LogEffect[] = []
-  #offered: OfferRecord | undefined
+  /** Set once we have chosen the vertex to offer for the current decision. */
+  #offerRecord: OfferRecord | undefined
   // Members resend their approvals and votes after the edge restarts, so neither has to be
   // persisted.
   #approvals = new Approvals()
   #tally = new Tally()
+  /** The signed offer and the lock of the current decision, for peers that connect later. */
   #offer: Certificate | undefined
   #lock: Certificate | undefined
   /**
@@ -54,7 +61,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   constructor(ledger: Ledger, offered: OfferRecord | undefined) {
     this.ledger = ledger
     this.#failed = new Set(offered?.failed?.filter((id) => ledger.open.has(id)))
-    this.#offered = offered?.ballot.number === ledger.number ? offered : undefined
+    this.#offerRecord = offered?.ballot.number === ledger.number ? offered : undefined
   }
 
   /** The messages that a peer needs in order to vote on the current decision. */
@@ -74,7 +81,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   #handle(from: string, message: Message): void {
     if (message.kind === 'proposal') {
-      return this.#open(message.vertex)
+      return this.#addProposal(message.vertex)
     }
 
     const isCurrent = 'number' in message && message.number === this.ledger.number
@@ -85,24 +92,25 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     if (message.kind === 'status' && this.ledger.epoch.isValidator(from)) {
       this.#receiveStatus(from, message)
     } else if (message.kind === 'vote') {
-      this.#count(message)
+      this.#countVote(message)
     } else if (message.kind === 'certificate' && message.phase === 'commit') {
       this.#decide(message)
     }
   }
 
-  #open(vertex: Vertex): void {
+  #addProposal(vertex: Vertex): void {
     if (this.ledger.open.has(vertex.id)) {
       return
     }
 
-    const replaced = this.ledger.add(vertex, this.#offered?.ballot.vertex)
-    if (!this.ledger.open.has(vertex.id)) {
+    const evicted = this.ledger.add(vertex, this.#offerRecord?.ballot.vertex)
+    const isAllowed = this.ledger.open.has(vertex.id)
+    if (!isAllowed) {
       return
     }
 
-    if (replaced !== undefined) {
-      this.#delete(replaced)
+    if (evicted !== undefined) {
+      this.#deleteProposal(evicted)
     }
 
     this.#effects.push(
@@ -119,7 +127,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   /** Offers the oldest vertex with enough approvals, unless this decision has an offer already. */
   #makeOffer(): void {
-    if (this.#offered !== undefined) {
+    if (this.#offerRecord !== undefined) {
       return
     }
 
@@ -130,15 +138,15 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
     const { number } = this.ledger
     const ballot = { phase: 'offer', number, round: 0, vertex: vertex.id } as const
-    this.#offered = { ballot, failed: [...this.#failed] }
+    this.#offerRecord = { ballot, failed: [...this.#failed] }
     this.#tally = new Tally()
-    this.#effects.push({ kind: 'storeOffer', record: this.#offered }, { kind: 'vote', ballot })
+    this.#effects.push({ kind: 'storeOffer', record: this.#offerRecord }, { kind: 'vote', ballot })
   }
 
-  #count(vote: Vote): void {
+  #countVote(vote: Vote): void {
     const { open, edge, epoch } = this.ledger
     const vertex = open.get(vote.vertex)
-    const offered = this.#offered?.ballot
+    const offered = this.#offerRecord?.ballot
     if (vertex === undefined || vertex.id !== offered?.vertex) {
       return
     }
@@ -168,27 +176,29 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #decide(certificate: Certificate): void {
-    if (this.#offered !== undefined) {
-      this.#failed.add(this.#offered.ballot.vertex)
+    // Our offer has failed if the validators decided another vertex in a later round. If it has
+    // won, deleting its proposal below clears this mark again.
+    if (this.#offerRecord !== undefined) {
+      this.#failed.add(this.#offerRecord.ballot.vertex)
     }
 
     const closed = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
 
     for (const vertex of [certificate.vertex, ...closed]) {
-      this.#delete(vertex)
+      this.#deleteProposal(vertex)
     }
 
     this.#effects.push({ kind: 'broadcast', message: certificate })
 
-    this.#offered = undefined
+    this.#offerRecord = undefined
     this.#offer = undefined
     this.#lock = undefined
     this.#approvals = new Approvals()
     this.#tally = new Tally()
   }
 
-  #delete(vertex: Vertex): void {
+  #deleteProposal(vertex: Vertex): void {
     this.#failed.delete(vertex.id)
     this.#effects.push({ kind: 'deleteProposal', vertex })
   }

@@ -1,4 +1,5 @@
-// Chooses the peer from which we request the decisions that the edge has not delivered.
+// Chooses the peer from which we request the decisions that the edge has not delivered, and limits
+// how often we answer such requests ourselves.
 //
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
@@ -8,11 +9,15 @@ import { NEVER } from '../../core/base/units.ts'
 
 /** How long a peer has to answer before we ask the next one. */
 const ANSWER_WAIT_MS = 2_000
+/** A peer that has fallen behind gets at most one answer in this time. */
+const ANSWER_INTERVAL_MS = 1_000
 
 export class CatchUp {
   /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
   readonly #ahead = new Map<string, number>()
   #nextRequestAtMs = 0
+  /** When we last answered each requester. */
+  readonly #answeredAtMs = new Map<string, number>()
 
   get wakeAtMs(): number {
     return this.#ahead.size > 0 ? this.#nextRequestAtMs : NEVER
@@ -42,5 +47,22 @@ export class CatchUp {
     this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
 
     return peer
+  }
+
+  /** Returns false if the requester has had an answer too recently. Otherwise counts this one. */
+  allowAnswer(requester: string, nowMs: number): boolean {
+    const answeredAtMs = this.#answeredAtMs.get(requester)
+    if (answeredAtMs !== undefined && nowMs - answeredAtMs < ANSWER_INTERVAL_MS) {
+      return false
+    }
+
+    for (const [other, atMs] of this.#answeredAtMs) {
+      if (nowMs - atMs >= ANSWER_INTERVAL_MS) {
+        this.#answeredAtMs.delete(other)
+      }
+    }
+
+    this.#answeredAtMs.set(requester, nowMs)
+    return true
   }
 }

@@ -2,6 +2,10 @@
 // also vote. A peer communicates through the edge, and falls back on direct links to the validators
 // when decisions stall. The voting rules themselves are in two-phase.ts.
 //
+// A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
+// goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
+// the vote. That leader then *offers* one approved vertex to be voted on.
+//
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to
 // withdraw its proposal, which counts as rejected only once that is decided.
@@ -12,6 +16,7 @@ import { type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
 import { type Certificate, EDGE, type Message, VALIDATORS, type Vertex } from '../types.ts'
 import { CatchUp } from './catch-up.ts'
+import { EdgeOffers } from './edge-offers.ts'
 import { TwoPhase } from './two-phase.ts'
 import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
 
@@ -22,8 +27,6 @@ import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
 const EDGE_GRACE_MS = 1_000
 /** Number of decisions in each batch sent to a peer that has fallen behind. */
 const CATCH_UP_DECISIONS = 4
-/** A peer that has fallen behind gets at most one batch in this time. */
-const CATCH_UP_INTERVAL_MS = 1_000
 /** Each timeout without progress makes the next one this many times longer. */
 const TIMEOUT_GROWTH = 1.25
 /**
@@ -40,6 +43,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly self: string
   readonly ledger: Ledger
   readonly random: Random
+  /** The ids of the open proposals that our application has approved. */
   readonly approved = new Set<string>()
   /**
    * All decisions, ordered by number. If this peer started from a checkpoint, decisions before the
@@ -53,17 +57,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #record: VotingRecord | undefined
   /** The name under which this device holds the member's vote, or last held it. */
   #device: string | undefined
+  /** The vote on the current decision. Undefined if this tab takes no part in it. */
   #voting: TwoPhase | undefined
   /** The members' answers to each of our proposals, and our own answer to each open proposal. */
   readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
   readonly #ownAnswers = new WeakMap<Vertex, boolean>()
-  /** The edge's newest offers for the current decision and for the previous one. */
-  #currentOffer: Certificate | undefined
-  #previousOffer: Certificate | undefined
-  /** The last offer that we have gossiped. */
-  #sharedOffer: Certificate | undefined
+  readonly #edgeOffers = new EdgeOffers()
   #isEdgeAccused = false
-  #isConnected = false
+  #isEdgeConnected = false
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
   #uploadedFrom = 0
   /**
@@ -79,6 +80,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * status directly.
    */
   #isStalled = false
+  /** How many timeouts the current decision has had. */
   #timeouts = 0
   #timeoutAtMs = NEVER
   #gossipAtMs = NEVER
@@ -144,20 +146,20 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
       case 'approved':
       case 'refused':
-        return this.#answer(input.vertex, input.kind === 'approved', nowMs)
+        return this.#recordOwnAnswer(input.vertex, input.kind, nowMs)
 
       case 'restore':
         this.#record = input.record
         this.#device = input.device
         this.#beginDecision(nowMs)
-        return this.#sync()
+        return this.#syncWithEdge()
 
       case 'edge':
-        this.#isConnected = input.isConnected
+        this.#isEdgeConnected = input.isConnected
         this.#uploadedFrom = 0
 
         if (input.isConnected) {
-          this.#sync()
+          this.#syncWithEdge()
         }
         return
 
@@ -172,6 +174,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
+  // ---- proposals and answers --------------------------------------------------------------------
+
   #propose(vertex: Vertex, nowMs: number): void {
     const objection = this.ledger.objection(vertex)
     if (objection !== undefined) {
@@ -183,16 +187,41 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#shareProposal(vertex)
     }
 
-    this.#open(vertex, nowMs)
+    this.#addProposal(vertex, nowMs)
+  }
+
+  #addProposal(vertex: Vertex, nowMs: number): void {
+    if (this.ledger.open.has(vertex.id)) {
+      return
+    }
+
+    const evicted = this.ledger.add(vertex)
+    if (evicted !== undefined) {
+      this.approved.delete(evicted.id)
+    }
+
+    const isAllowed = this.ledger.open.has(vertex.id)
+    if (!isAllowed) {
+      return
+    }
+
+    if (this.#voting !== undefined) {
+      this.emit({ kind: 'requestApproval', vertex })
+    }
+
+    if (vertex.proposer === this.self) {
+      this.#expectProgress(nowMs)
+    }
   }
 
   /** Handles the application's answer to a proposal. */
-  #answer(id: string, isApproved: boolean, nowMs: number): void {
+  #recordOwnAnswer(id: string, answer: 'approved' | 'refused', nowMs: number): void {
     const vertex = this.ledger.open.get(id)
     if (vertex === undefined) {
       return
     }
 
+    const isApproved = answer === 'approved'
     this.#ownAnswers.set(vertex, isApproved)
     this.#sendAnswer(vertex)
     this.#expectProgress(nowMs)
@@ -208,51 +237,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
-  #receiveMessage(from: string, message: Message, nowMs: number): void {
-    const { ledger } = this
-    if (message.kind === 'head' && from === EDGE) {
-      return this.#receiveHead(message.number, nowMs)
+  #sendAnswer(vertex: Vertex): void {
+    const isApproved = this.#ownAnswers.get(vertex)
+    if (isApproved === undefined || this.#voting === undefined) {
+      return
     }
 
-    if (message.kind === 'answer') {
-      return this.#receiveAnswer(from, message.vertex, message.isApproved)
-    }
-
-    if (message.kind === 'proposal') {
-      if (from === message.vertex.proposer && ledger.epoch.isValidator(from)) {
-        this.#stall()
-      }
-
-      return this.#open(message.vertex, nowMs)
-    }
-
-    const isOffer = message.kind === 'certificate' && message.phase === 'offer'
-    if (isOffer && message.votes[0]?.signer === ledger.edge) {
-      this.#compareOffer(from, message)
-    }
-
-    // A checkpoint leaves out decisions that were replaced, so we skip ahead to each one it has.
-    const isDecision = message.kind === 'certificate' && message.phase === 'commit'
-    if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number) {
-      ledger.number = message.number
-      this.#checkpointEnd = message.number
-    }
-
-    if (message.number !== ledger.number) {
-      return this.#compareNumber(from, message, nowMs)
-    }
-
-    if (isDecision) {
-      return this.#decide(from, message, nowMs)
-    }
-
-    if (isOffer) {
-      this.#open(message.vertex, nowMs)
-    }
-
-    if (message.kind !== 'status' || ledger.epoch.isValidator(from)) {
-      this.#dispatchToVoting(from, message, nowMs)
-    }
+    this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
   }
 
   /** Records a validator's answer to our proposal, and withdraws the proposal if it cannot win. */
@@ -278,15 +269,68 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
-  #sendAnswer(vertex: Vertex): void {
-    const isApproved = this.#ownAnswers.get(vertex)
-    if (isApproved === undefined || this.#voting === undefined) {
-      return
-    }
-
-    this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
+  #shareProposal(vertex: Vertex): void {
+    this.#send(VALIDATORS, { kind: 'proposal', vertex })
   }
 
+  #ownProposals(): readonly Vertex[] {
+    return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
+  }
+
+  // ---- voting and deciding ----------------------------------------------------------------------
+
+  #receiveMessage(from: string, message: Message, nowMs: number): void {
+    const { ledger } = this
+    if (message.kind === 'head' && from === EDGE) {
+      return this.#receiveHead(message.number, nowMs)
+    }
+
+    if (message.kind === 'answer') {
+      return this.#receiveAnswer(from, message.vertex, message.isApproved)
+    }
+
+    if (message.kind === 'proposal') {
+      const isFromProposer = from === message.vertex.proposer
+      if (isFromProposer && ledger.epoch.isValidator(from)) {
+        this.#markStalled()
+      }
+
+      return this.#addProposal(message.vertex, nowMs)
+    }
+
+    const isOffer = message.kind === 'certificate' && message.phase === 'offer'
+    if (isOffer && message.votes[0]?.signer === ledger.edge) {
+      this.#compareOffer(from, message)
+    }
+
+    // A checkpoint leaves out decisions that were replaced, so we skip ahead to each one it has.
+    const isDecision = message.kind === 'certificate' && message.phase === 'commit'
+    const isFromCheckpoint = isDecision && from === EDGE && ledger.takesCheckpoint
+    if (isFromCheckpoint && message.number >= ledger.number) {
+      ledger.number = message.number
+      this.#checkpointEnd = message.number
+    }
+
+    if (message.number !== ledger.number) {
+      return this.#receiveForOtherDecision(from, message, nowMs)
+    }
+
+    if (isDecision) {
+      return this.#decide(from, message, nowMs)
+    }
+
+    // An offer contains its proposal, which we may have missed.
+    if (isOffer) {
+      this.#addProposal(message.vertex, nowMs)
+    }
+
+    // A status has no signature, so we check here that it comes from a validator.
+    if (message.kind !== 'status' || ledger.epoch.isValidator(from)) {
+      this.#dispatchToVoting(from, message, nowMs)
+    }
+  }
+
+  /** Passes a message to the voting protocol, and adjusts our timeout to the progress it brings. */
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
     const voting = this.#voting
     if (voting === undefined) {
@@ -297,6 +341,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { round, wantedRound, lockedRound, isBusy: wasBusy } = voting
     voting.receive(from, message, nowMs)
 
+    // Enough validators want a new leader that we have joined them, so we tell the others.
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
@@ -308,7 +353,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
     }
 
-    if (wasBusy || !voting.isBusy) {
+    const hasBecomeBusy = !wasBusy && voting.isBusy
+    if (!hasBecomeBusy) {
       return
     }
 
@@ -320,127 +366,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
-  /**
-   * Handles the edge's report of its current decision number. Whichever side is behind catches up.
-   */
-  #receiveHead(number: number, nowMs: number): void {
-    if (number > this.ledger.number) {
-      return this.#sync()
-    }
-
-    if (number < this.ledger.number) {
-      if (number <= this.#uploadedFrom) {
-        return
-      }
-
-      this.#uploadedFrom = number
-      this.#sendDecisions(EDGE, number)
-      return this.#sync()
-    }
-
-    // The edge may have restarted, so we repeat what it does not store.
-    for (const vertex of this.#ownProposals()) {
-      this.#send(EDGE, { kind: 'proposal', vertex })
-    }
-
-    if (this.approved.size > 0) {
-      this.#sendStatus(EDGE)
-    }
-
-    this.#voting?.repeat()
-    this.#planGossip(nowMs)
-  }
-
-  /** Handles a message about another decision than ours. See catch-up.ts. */
-  #compareNumber(peer: string, { kind, number }: Numbered, nowMs: number): void {
-    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
-      return
-    }
-
-    if (number > this.ledger.number) {
-      // Only validators get a place in the queue, so that others cannot fill it with false claims.
-      // A newer validator is asked once we have the decision that appointed it.
-      if (this.ledger.epoch.isValidator(peer)) {
-        this.#catchUp.noteAhead(peer, number)
-      }
-    } else if (kind === 'status') {
-      this.#send(peer, { kind: 'head', number: this.ledger.number, isFull: false })
-    } else if (kind === 'sync') {
-      this.#answerSync(peer, number, nowMs)
-    }
-  }
-
-  #answerSync(peer: string, number: number, nowMs: number): void {
-    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
-    const name = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
-    const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
-    if (nowMs - caughtUpAtMs < CATCH_UP_INTERVAL_MS) {
-      return
-    }
-
-    for (const [other, atMs] of this.#caughtUpAtMs) {
-      if (nowMs - atMs >= CATCH_UP_INTERVAL_MS) {
-        this.#caughtUpAtMs.delete(other)
-      }
-    }
-
-    this.#caughtUpAtMs.set(name, nowMs)
-    this.#sendDecisions(peer, number)
-  }
-
-  /** Remembers the edge's offer, and accuses the edge if it has signed a conflicting one. */
-  #compareOffer(from: string, offer: Certificate): void {
-    const known = [this.#currentOffer, this.#previousOffer].find(
-      (earlier) => earlier?.number === offer.number && earlier.round === offer.round,
-    )
-
-    // The edge leads only round 0. An offer for another round must not overwrite the offer that we
-    // hold as evidence against the edge.
-    if (known === undefined && offer.round === 0 && offer.number === this.ledger.number) {
-      this.#currentOffer = offer
-    }
-
-    if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) {
-      return
-    }
-
-    this.#isEdgeAccused = true
-    this.emit({ kind: 'accuse', offers: [known, offer] })
-
-    for (const peer of [from, ...this.#gossipPeers()]) {
-      if (peer !== EDGE) {
-        this.#send(peer, known)
-        this.#send(peer, offer)
-      }
-    }
-  }
-
-  #open(vertex: Vertex, nowMs: number): void {
-    if (this.ledger.open.has(vertex.id)) {
-      return
-    }
-
-    const replaced = this.ledger.add(vertex)
-    if (replaced !== undefined) {
-      this.approved.delete(replaced.id)
-    }
-
-    if (!this.ledger.open.has(vertex.id)) {
-      return
-    }
-
-    if (this.#voting !== undefined) {
-      this.emit({ kind: 'requestApproval', vertex })
-    }
-
-    if (vertex.proposer === this.self) {
-      this.#expectProgress(nowMs)
-    }
-  }
-
+  /** Applies the certificate that makes the current decision final, and moves on to the next. */
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
-    const offer = this.#currentOffer
+    const offer = this.#edgeOffers.current
 
     // The edge may have offered the winning vertex to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
@@ -451,8 +380,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
     this.#catchUp.advanceTo(ledger.number)
-    this.#previousOffer = offer
-    this.#currentOffer = undefined
+    this.#edgeOffers.advance()
 
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -464,8 +392,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     this.#beginDecision(nowMs)
 
+    // If a peer sent the decision, the edge may not have it yet. Otherwise the edge has just reset
+    // its count of approvals, and needs ours again.
     if (from !== EDGE) {
-      this.#sync()
+      this.#syncWithEdge()
     } else if (this.approved.size > 0) {
       this.#sendStatus(EDGE)
     }
@@ -493,6 +423,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = new TwoPhase(this, record)
 
+      // Proposals that arrived while we were not voting have not been put to the application.
       if (!wasVoting) {
         for (const vertex of open.values()) {
           this.emit({ kind: 'requestApproval', vertex })
@@ -504,21 +435,57 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#timeouts = 0
     this.#timeoutAtMs = NEVER
 
-    if (this.#hasWork()) {
+    if (this.#expectsDecision()) {
       this.#expectProgress(nowMs)
     }
   }
 
+  /**
+   * Sends our status. A peer or tab that does not vote has no status, so it requests any later
+   * decisions instead.
+   */
+  #sendStatus(to: string): void {
+    const { number } = this.ledger
+    if (this.#voting === undefined) {
+      if (to !== EDGE) {
+        this.#requestDecisions(to)
+      }
+      return
+    }
+
+    this.#send(to, {
+      kind: 'status',
+      number,
+      round: this.#voting.wantedRound,
+      approved: [...this.approved],
+    })
+  }
+
+  // ---- timeouts ---------------------------------------------------------------------------------
+
+  /** Makes sure that a timeout follows within this time, unless the vote moves on. */
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
     // While the edge is disconnected, validators switch to direct links immediately.
-    const skipsEdge = !this.#isConnected && !this.#isStalled
+    const skipsEdge = !this.#isEdgeConnected && !this.#isStalled
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
   }
 
+  /** Returns true if we expect a decision, so that its absence should cause a timeout. */
+  #expectsDecision(): boolean {
+    const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
+      this.#ownAnswers.has(vertex),
+    )
+    return hasAnswered || this.#voting?.isBusy === true || this.#ownProposals().length > 0
+  }
+
+  /**
+   * The vote has made no progress. We ask for a new leader, and repeat over direct links whatever
+   * the others may have missed.
+   */
   #timeOut(nowMs: number): void {
     this.#timeoutAtMs = NEVER
 
-    if (!this.#hasWork()) {
+    if (!this.#expectsDecision()) {
       return
     }
 
@@ -549,7 +516,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * Called when a proposer sends us its proposal directly, which it does only after failing to get
    * a decision through the edge.
    */
-  #stall(): void {
+  #markStalled(): void {
     if (!this.#isStalled && this.approved.size > 0) {
       this.#sendStatus(VALIDATORS)
     }
@@ -557,63 +524,78 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#isStalled = true
   }
 
+  // ---- catching up ------------------------------------------------------------------------------
+
+  #syncWithEdge(): void {
+    const { number, takesCheckpoint } = this.ledger
+    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
+  }
+
   /**
-   * Sends our decision number to a few members, in case the edge is hiding decisions from us or
-   * from them.
+   * Handles the edge's report of its current decision number. Whichever side is behind catches up.
    */
-  #gossip(): void {
-    this.#gossipAtMs = NEVER
-
-    for (const peer of this.#gossipPeers()) {
-      this.#sendStatus(peer)
+  #receiveHead(number: number, nowMs: number): void {
+    if (number > this.ledger.number) {
+      return this.#syncWithEdge()
     }
 
-    if (this.#timeouts > 0) {
-      this.#shareOffer()
+    if (number < this.ledger.number) {
+      // The edge has missed decisions that were made without it, so we upload them. If it did not
+      // accept our last batch, we do not send that batch again.
+      if (number <= this.#uploadedFrom) {
+        return
+      }
+
+      this.#uploadedFrom = number
+      this.#sendDecisions(EDGE, number)
+      return this.#syncWithEdge()
     }
+
+    // The edge may have restarted, so we repeat what it does not store.
+    for (const vertex of this.#ownProposals()) {
+      this.#send(EDGE, { kind: 'proposal', vertex })
+    }
+
+    if (this.approved.size > 0) {
+      this.#sendStatus(EDGE)
+    }
+
+    this.#voting?.repeat()
+    this.#planGossip(nowMs)
   }
 
-  #planGossip(nowMs: number): void {
-    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
-  }
-
-  /** Sends the edge's offer to a few members, in case they received a different one. */
-  #shareOffer(): void {
-    const offer = this.#currentOffer
-    if (offer === undefined || offer === this.#sharedOffer) {
+  /** Handles a message about another decision than ours. See catch-up.ts. */
+  #receiveForOtherDecision(peer: string, { kind, number }: Numbered, nowMs: number): void {
+    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
       return
     }
 
-    this.#sharedOffer = offer
-
-    for (const peer of this.#gossipPeers()) {
-      this.#send(peer, offer)
+    if (number > this.ledger.number) {
+      // Only validators get a place in the queue, so that others cannot fill it with false claims.
+      // A newer validator is asked once we have the decision that appointed it.
+      if (this.ledger.epoch.isValidator(peer)) {
+        this.#catchUp.noteAhead(peer, number)
+      }
+    } else if (kind === 'status') {
+      this.#send(peer, { kind: 'head', number: this.ledger.number, isFull: false })
+    } else if (kind === 'sync') {
+      this.#answerSync(peer, number, nowMs)
     }
   }
 
-  /** Returns true if we expect a decision, so that its absence should cause a timeout. */
-  #hasWork(): boolean {
-    const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
-      this.#ownAnswers.has(vertex),
-    )
-    return hasAnswered || this.#voting?.isBusy === true || this.#ownProposals().length > 0
+  #requestDecisions(peer: string): void {
+    this.#send(peer, { kind: 'sync', number: this.ledger.number, takesCheckpoint: false })
   }
 
-  #ownProposals(): readonly Vertex[] {
-    return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
+  #answerSync(peer: string, number: number, nowMs: number): void {
+    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
+    const requester = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
+    if (this.#catchUp.allowAnswer(requester, nowMs)) {
+      this.#sendDecisions(peer, number)
+    }
   }
 
-  /** Draws a few of the other validators at random. */
-  #gossipPeers(): readonly string[] {
-    const others = this.ledger.epoch.validators.filter((peer) => peer !== this.self)
-    const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
-    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
-  }
-
-  #shareProposal(vertex: Vertex): void {
-    this.#send(VALIDATORS, { kind: 'proposal', vertex })
-  }
-
+  /** Sends a batch of decisions from the number `first` on, unless they are from our checkpoint. */
   #sendDecisions(to: string, first: number): void {
     if (first <= this.#checkpointEnd) {
       return
@@ -627,38 +609,67 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
+  // ---- watching the edge ------------------------------------------------------------------------
+
+  #planGossip(nowMs: number): void {
+    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
+  }
+
   /**
-   * Sends our status. A peer or tab that does not vote has no status, so it requests any later
-   * decisions instead.
+   * Sends our decision number to a few members, in case the edge is hiding decisions from us or
+   * from them.
    */
-  #sendStatus(to: string): void {
-    const { number } = this.ledger
-    if (this.#voting === undefined) {
-      if (to !== EDGE) {
-        this.#requestDecisions(to)
-      }
+  #gossip(): void {
+    this.#gossipAtMs = NEVER
+
+    for (const peer of this.#pickGossipPeers()) {
+      this.#sendStatus(peer)
+    }
+
+    if (this.#timeouts > 0) {
+      this.#shareOffer()
+    }
+  }
+
+  /** Sends the edge's offer to a few members, in case they received a different one. */
+  #shareOffer(): void {
+    const offer = this.#edgeOffers.takeUnshared()
+    if (offer === undefined) {
       return
     }
 
-    this.#send(to, {
-      kind: 'status',
-      number,
-      round: this.#voting.wantedRound,
-      approved: [...this.approved],
-    })
+    for (const peer of this.#pickGossipPeers()) {
+      this.#send(peer, offer)
+    }
   }
 
-  #requestDecisions(peer: string): void {
-    this.#send(peer, { kind: 'sync', number: this.ledger.number, takesCheckpoint: false })
+  /** Remembers the edge's offer, and accuses the edge if it has signed a conflicting one. */
+  #compareOffer(from: string, offer: Certificate): void {
+    const known = this.#edgeOffers.compare(offer, this.ledger.number)
+    if (known === undefined || this.#isEdgeAccused) {
+      return
+    }
+
+    this.#isEdgeAccused = true
+    this.emit({ kind: 'accuse', offers: [known, offer] })
+
+    for (const peer of [from, ...this.#pickGossipPeers()]) {
+      if (peer !== EDGE) {
+        this.#send(peer, known)
+        this.#send(peer, offer)
+      }
+    }
   }
 
-  #sync(): void {
-    const { number, takesCheckpoint } = this.ledger
-    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
+  /** Draws a few of the other validators at random. */
+  #pickGossipPeers(): readonly string[] {
+    const others = this.ledger.epoch.validators.filter((peer) => peer !== this.self)
+    const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
+    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
   }
 
   #send(to: string, message: Message): void {
-    if (to !== EDGE || this.#isConnected) {
+    if (to !== EDGE || this.#isEdgeConnected) {
       this.emit({ kind: 'send', to, message })
     }
   }

@@ -1,5 +1,6 @@
 // The voting protocol for one decision. Like HotStuff-2, it has two phases. The edge leads
-// round 0, and validators lead later rounds in turn.
+// round 0, and validators lead later rounds in turn. The leader *offers* one proposal (a *vertex*).
+// A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is the decision.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and
@@ -28,6 +29,7 @@ import type { Voter, VotingRecord } from './types.ts'
 const LOCK_WAIT_MS = 500
 
 export class TwoPhase {
+  /** When we stop waiting for locks and make our offer, if we have just become the leader. */
   wakeAtMs = NEVER
   /** The round that this member has requested to move to. */
   wantedRound: number
@@ -48,6 +50,7 @@ export class TwoPhase {
   /** Set while this member leads the round. */
   #leading: { readonly tally: Tally; vertex?: Vertex } | undefined
 
+  /** Continues from the stored record, so that we never contradict an earlier vote. */
   constructor(voter: Voter, { number, round, voted, lock }: VotingRecord) {
     this.#voter = voter
     this.#number = number
@@ -71,7 +74,7 @@ export class TwoPhase {
     if (message.kind === 'status') {
       this.#receiveStatus(from, message, nowMs)
     } else if (message.kind === 'vote') {
-      this.#count(message)
+      this.#countVote(message)
     } else if (message.kind === 'certificate' && message.phase === 'offer') {
       this.#receiveOffer(message, nowMs)
     } else if (message.kind === 'certificate' && message.phase === 'prepare') {
@@ -85,17 +88,20 @@ export class TwoPhase {
       this.wakeAtMs = NEVER
     }
 
-    if (this.wakeAtMs === NEVER) {
-      this.#lead()
+    const isWaitingForLocks = this.wakeAtMs !== NEVER
+    if (!isWaitingForLocks) {
+      this.#offerIfLeading()
     }
 
+    // Rule 1: we prepare only the offer of the current round, and only once.
     if (this.#offer?.round !== this.round || this.#prepared !== undefined) {
       return
     }
 
+    // Rule 3: a lock overrides the application's answer.
     const { id } = this.#offer.vertex
-    const mayPrepare =
-      this.#lock === undefined ? this.#voter.approved.has(id) : this.#lock.vertex.id === id
+    const lockedId = this.#lock?.vertex.id
+    const mayPrepare = lockedId === undefined ? this.#voter.approved.has(id) : lockedId === id
     if (!mayPrepare) {
       return
     }
@@ -105,6 +111,7 @@ export class TwoPhase {
     this.#vote('prepare', id)
   }
 
+  /** Asks for the next leader, provided that there is something to decide. */
   timeOut(): void {
     if (this.isBusy) {
       this.#requestRound(this.round + 1)
@@ -129,11 +136,15 @@ export class TwoPhase {
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
     const leader = round === 0 ? this.#voter.ledger.edge : this.#leaderOf(round)
-    if (votes[0]?.signer !== leader || round < this.round || round > this.wantedRound) {
+    const isFromLeader = votes[0]?.signer === leader
+
+    // A leader cannot pull us into a round that we have not asked for.
+    const isAcceptableRound = round >= this.round && round <= this.wantedRound
+    if (!isFromLeader || !isAcceptableRound) {
       return
     }
 
-    this.#enter(round, nowMs)
+    this.#enterRound(round, nowMs)
 
     if (this.#offer?.round !== round) {
       this.#offer = offer
@@ -148,11 +159,12 @@ export class TwoPhase {
     this.#lock = lock
     this.#lockSentForRound = 0
 
+    // Rule 2: a lock from an earlier round restricts what we prepare, but we do not commit it.
     if (lock.round < this.round) {
       return
     }
 
-    this.#enter(lock.round, nowMs)
+    this.#enterRound(lock.round, nowMs)
     this.#save()
     this.#vote('commit', lock.vertex.id)
   }
@@ -180,7 +192,7 @@ export class TwoPhase {
       this.#requestRound(wantedByOverAThird)
     }
 
-    this.#enter(wantedByQuorum, nowMs)
+    this.#enterRound(wantedByQuorum, nowMs)
   }
 
   #requestRound(round: number): void {
@@ -194,7 +206,7 @@ export class TwoPhase {
     }
   }
 
-  #enter(round: number, nowMs: number): void {
+  #enterRound(round: number, nowMs: number): void {
     if (round <= this.round) {
       return
     }
@@ -212,7 +224,7 @@ export class TwoPhase {
    * Makes an offer if we lead this round. Without a lock, we pick a candidate at random, so that
    * members who approve a proposal but never vote for it cannot block other proposals.
    */
-  #lead(): void {
+  #offerIfLeading(): void {
     if (this.#leading === undefined || this.#leading.vertex !== undefined) {
       return
     }
@@ -226,6 +238,7 @@ export class TwoPhase {
 
     this.#leading.vertex = vertex
 
+    // Members with an older lock need ours before they may prepare this vertex.
     if (this.#lock !== undefined) {
       this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
     }
@@ -233,7 +246,8 @@ export class TwoPhase {
     this.#vote('offer', vertex.id)
   }
 
-  #count(vote: Vote): void {
+  /** Counts a vote for our own offer, and announces the certificate once there are enough. */
+  #countVote(vote: Vote): void {
     const { tally, vertex } = this.#leading ?? {}
     if (vote.round !== this.round || vote.vertex !== vertex?.id) {
       return

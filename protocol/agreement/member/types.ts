@@ -1,4 +1,4 @@
-// The inputs and effects of the member machine.
+// The inputs and effects of the member machine. A *vertex* is a signed proposal.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -9,26 +9,32 @@ import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
  * conflicting votes.
  */
 export interface VotingRecord {
+  /** The number of the decision that this record is about. */
   readonly number: number
   readonly round: number
   /** The vertex that the member prepared in this round. */
   readonly voted?: string | undefined
+  /** The newest certificate of `prepare` votes that the member has seen. */
   readonly lock?: Certificate | undefined
 }
 
 export type MemberInput =
+  /** A verified message. `from` is a peer id or `EDGE`. */
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly vertex: Vertex }
+  /** The application's answer to `requestApproval`. `vertex` is the proposal's id. */
   | { readonly kind: 'approved' | 'refused'; readonly vertex: string }
   /**
    * Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only
    * follows the decisions.
    */
   | { readonly kind: 'restore'; readonly record: VotingRecord; readonly device: string }
+  /** The socket to the edge has opened or closed. */
   | { readonly kind: 'edge'; readonly isConnected: boolean }
   | { readonly kind: 'wake' }
 
 export type MemberEffect =
+  /** `to` is a peer id, `EDGE`, `VALIDATORS` or `EVERYONE`. */
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
   /** Sign the ballot and send the vote. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
@@ -48,6 +54,7 @@ export type MemberEffect =
    * can no longer vote on this one.
    */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
+  /** The proposal can no longer be decided, and `objection` says why. */
   | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }
   /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'accuse'; readonly offers: readonly [Certificate, Certificate] }

@@ -28,6 +28,7 @@ const SEGMENTS = 2
 interface Step {
   /** The peers that send in this step, including this peer. */
   readonly senders: readonly string[]
+  /** `counted` is a bit mask of the members whose values are included. 0 means nobody's. */
   readonly received: Map<string, { readonly values: Vector; readonly counted: number }>
   /** The time at which half of the other senders had delivered their values. */
   halfAtMs?: number
@@ -40,16 +41,17 @@ export class Butterfly implements Exchange {
   readonly #row: readonly string[]
   /** Our index in the row. */
   readonly #position: number
+  /** The segment of the owner at index `i` runs from `bounds[i]` to `bounds[i + 1]`. */
   readonly #bounds: readonly number[]
   readonly #steps: readonly Step[]
   /**
    * The parts that we sent, by owner. Any part that its owner did not count is carried over to the
    * next round.
    */
-  readonly #sent: Uint8Array[] = []
+  readonly #sentParts: Uint8Array[] = []
   #step: number
   /** A bit mask of the row's members whose parts are included in our segment. */
-  #counted = 0
+  #countedMask = 0
 
   constructor(context: Context, setup: ExchangeSetup) {
     this.#context = context
@@ -73,10 +75,11 @@ export class Butterfly implements Exchange {
     this.#steps = sendersByStep.map((senders) => ({ senders, received: new Map() }))
     this.#step = isOwner ? PARTS : SEGMENTS
 
+    // A peer that has just joined sends its parts too, but marks them as not to be counted.
     const counted = setup.contributes ? 1 : 0
     for (let owner = 0; owner < columns; owner++) {
       const data = encodeValues(this.#segment(setup.values, owner), setup.compress)
-      this.#sent.push(data)
+      this.#sentParts.push(data)
       this.#send([this.#row[owner]!], { step: PARTS, counted, data })
     }
   }
@@ -92,23 +95,25 @@ export class Butterfly implements Exchange {
     // Each step waits longer than the previous one, because its senders may themselves have waited
     // until the previous step's deadline.
     const skipsColumn = this.#steps[COLUMN]!.senders.length === 0
-    const order = this.#step === SEGMENTS && skipsColumn ? 2 : this.#step + 1
+    const waitFactor = this.#step === SEGMENTS && skipsColumn ? 2 : this.#step + 1
 
     if (halfAtMs === undefined || compress === false) {
-      return stallsAtMs(this.#context, this.#beganMs, group.timeMs, order)
+      return stallsAtMs(this.#context, this.#beganMs, group.timeMs, waitFactor)
     }
 
-    const waitMs = order * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
+    const waitMs = waitFactor * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
     return this.#beganMs + Math.max(waitMs, 2 * (halfAtMs - this.#beganMs))
   }
 
-  receive(from: string, { step: number, counted, data }: StepValues): boolean {
-    const step = this.#steps[number]
+  receive(from: string, frame: StepValues): boolean {
+    const { counted, data } = frame
+    const step = this.#steps[frame.step]
     if (!step?.senders.includes(from) || step.received.has(from)) {
       return false
     }
 
-    const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#position
+    // In the last step each owner sends its own segment. Before that, everyone sends ours.
+    const owner = frame.step === SEGMENTS ? this.#row.indexOf(from) : this.#position
     const length = this.#bounds[owner + 1]! - this.#bounds[owner]!
     const values = decodeValues(data, length, this.#setup.compress)
     if (values === undefined) {
@@ -119,7 +124,8 @@ export class Butterfly implements Exchange {
 
     const hasOwn = step.received.has(this.#context.self)
     const others = hasOwn ? step.received.size - 1 : step.received.size
-    if (others > 0 && 2 * others >= step.senders.length - 1) {
+    const hasHalfOfOthers = others > 0 && 2 * others >= step.senders.length - 1
+    if (hasHalfOfOthers) {
       step.halfAtMs ??= this.#context.nowMs
     }
 
@@ -143,7 +149,7 @@ export class Butterfly implements Exchange {
       }
 
       if (this.#step === SEGMENTS) {
-        return this.#join()
+        return this.#joinSegments()
       }
 
       this.#average()
@@ -169,12 +175,13 @@ export class Butterfly implements Exchange {
 
     if (this.#step === PARTS) {
       for (const peer of counted) {
-        this.#counted |= 1 << senders.indexOf(peer)
+        this.#countedMask |= 1 << senders.indexOf(peer)
       }
     }
 
     const unsent = this.#segment(values, this.#position)
     const vectors = parts.map((part) => part.values)
+    // In a column, each row's mean weighs as much as the number of members that it includes.
     const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
     const mean =
       compress === 'int8'
@@ -185,21 +192,21 @@ export class Butterfly implements Exchange {
     // The compression error of the mean is added to our next contribution. We multiply it by the
     // number of contributors, because the next average will divide it by that number again.
     if (compress === 'top') {
-      add(unsent, mean, bitCount(this.#counted))
+      add(unsent, mean, bitCount(this.#countedMask))
     }
 
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
 
     const recipients = this.#step === COLUMN ? column : this.#row
-    this.#send(recipients, { step: this.#step, counted: this.#counted, data })
+    this.#send(recipients, { step: this.#step, counted: this.#countedMask, data })
   }
 
   /**
    * Joins the segments into one vector. A missing segment counts as no change from the previous
    * average.
    */
-  #join(): Vector {
+  #joinSegments(): Vector {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[SEGMENTS]!
 
@@ -222,7 +229,7 @@ export class Butterfly implements Exchange {
 
       // The owner did not count our part, so we carry it over to the next round.
       const unsent = this.#segment(values, owner)
-      const sent = decodeValues(this.#sent[owner]!, unsent.length, compress)
+      const sent = decodeValues(this.#sentParts[owner]!, unsent.length, compress)
       if (sent !== undefined) {
         add(unsent, sent)
       }

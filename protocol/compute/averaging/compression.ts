@@ -10,7 +10,7 @@ import { VALUE_MAX } from '../limits.ts'
 import type { Compress, Vector } from './types.ts'
 
 /** The number of values that share one scale in `int8`. */
-const BLOCK = 1_024
+const BLOCK_VALUES = 1_024
 /** The size of a scale, which is a float32. */
 const SCALE_BYTES = 4
 /** The largest magnitude of a quantized value. */
@@ -63,7 +63,7 @@ export function decodeValues(
 const toDataView = ({ buffer, byteOffset, length }: Uint8Array) =>
   new DataView(buffer, byteOffset, length)
 
-const int8Bytes = (length: number) => length + SCALE_BYTES * Math.ceil(length / BLOCK)
+const int8Bytes = (length: number) => length + SCALE_BYTES * Math.ceil(length / BLOCK_VALUES)
 
 /** Checks that a scale is in range. NaN fails the check too. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
@@ -83,8 +83,8 @@ function encodeInt8(values: Vector): Uint8Array {
   const view = toDataView(bytes)
   let offset = 0
 
-  for (let start = 0; start < values.length; start += BLOCK) {
-    const block = values.subarray(start, start + BLOCK)
+  for (let start = 0; start < values.length; start += BLOCK_VALUES) {
+    const block = values.subarray(start, start + BLOCK_VALUES)
     const scale = chooseScale(block)
     view.setFloat32(offset, scale, true)
     offset += SCALE_BYTES
@@ -108,7 +108,7 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
   const view = toDataView(bytes)
   let offset = 0
 
-  for (let start = 0; start < length; start += BLOCK) {
+  for (let start = 0; start < length; start += BLOCK_VALUES) {
     const scale = view.getFloat32(offset, true)
     if (!isScale(scale)) {
       return undefined
@@ -116,7 +116,7 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
 
     offset += SCALE_BYTES
 
-    const end = Math.min(length, start + BLOCK)
+    const end = Math.min(length, start + BLOCK_VALUES)
     for (let i = start; i < end; i++) {
       values[i] = view.getInt8(offset++) * scale
     }
@@ -125,11 +125,13 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
   return values
 }
 
+/** Encodes the `count` values with the largest magnitudes, and subtracts them from `values`. */
 function encodeTop(values: Vector, count: number): Uint8Array {
   const entriesMax = count + Math.ceil(values.length / DISTANCE_MAX)
   const bytes = new Uint8Array(SCALE_BYTES + ENTRY_BYTES * entriesMax)
   const scale = chooseScale(values)
-  const threshold = Math.max(scale / 2, magnitudeAt(values, values.length - count))
+  // Values below half of the scale would be rounded to zero, so they are never worth sending.
+  const threshold = Math.max(scale / 2, selectMagnitude(values, values.length - count))
   toDataView(bytes).setFloat32(0, scale, true)
 
   let offset = SCALE_BYTES
@@ -191,7 +193,7 @@ function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
  * Uses quickselect to find the absolute value that would be at this index if all absolute values
  * were sorted.
  */
-function magnitudeAt(values: Vector, index: number): number {
+function selectMagnitude(values: Vector, index: number): number {
   const all = new Float32Array(values.length)
   for (let i = 0; i < all.length; i++) {
     all[i] = Math.abs(values[i]!)

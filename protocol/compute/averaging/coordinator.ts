@@ -1,5 +1,9 @@
 // Forms groups from the peers that are ready to average. Any peer can be asked to coordinate, even
 // one that is not averaging itself.
+//
+// A *tag* identifies the vector that a group averages round after round. The *base* is the previous
+// average, to which each round adds the mean change. It is named by its hash, or by an empty string
+// before the first round.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
@@ -15,7 +19,7 @@ import { median } from './vectors.ts'
  */
 const GRACE_MS = 2_000
 /** Interval at which a coordinator sends heartbeats to waiting peers. */
-const WAIT_EVERY_MS = 500
+const HEARTBEAT_EVERY_MS = 500
 /**
  * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further
  * requests are dropped as `rate-limited`.
@@ -30,8 +34,9 @@ const GROUPS_KNOWN_MAX = 1_024
 /** The peers that are waiting for the next group of one tag. */
 interface Gathering {
   readonly ready: Map<string, Candidate>
+  /** When the group is formed from whoever is ready by then. */
   closesAtMs: number
-  remindsAtMs: number
+  heartbeatAtMs: number
 }
 
 export class Coordinator {
@@ -45,13 +50,14 @@ export class Coordinator {
   }
 
   get wakeAtMs(): number {
-    const deadlines = [...this.#gatherings.values()].map(({ closesAtMs, remindsAtMs }) =>
-      Math.min(closesAtMs, remindsAtMs),
+    const deadlines = [...this.#gatherings.values()].map(({ closesAtMs, heartbeatAtMs }) =>
+      Math.min(closesAtMs, heartbeatAtMs),
     )
 
     return Math.min(...deadlines)
   }
 
+  /** Adds a peer to those who wait for the next group. Each `wait` frame is a heartbeat. */
   ready(peer: string, frame: Frame<'ready'>): void {
     const { tag } = frame
     const waiting = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
@@ -62,7 +68,7 @@ export class Coordinator {
     const gathering = this.#gatherings.get(tag) ?? {
       ready: new Map(),
       closesAtMs: this.#context.nowMs + GATHER_MS_MAX + loadMs(frame.length),
-      remindsAtMs: this.#context.nowMs + WAIT_EVERY_MS,
+      heartbeatAtMs: this.#context.nowMs + HEARTBEAT_EVERY_MS,
     }
 
     this.#gatherings.set(tag, gathering)
@@ -97,9 +103,9 @@ export class Coordinator {
       if (ready.size === 0) {
         this.#gatherings.delete(tag)
       } else if (this.#isComplete(tag, gathering)) {
-        this.#close(tag, [...ready.values()])
-      } else if (nowMs >= gathering.remindsAtMs) {
-        gathering.remindsAtMs = nowMs + WAIT_EVERY_MS
+        this.#formGroup(tag, [...ready.values()])
+      } else if (nowMs >= gathering.heartbeatAtMs) {
+        gathering.heartbeatAtMs = nowMs + HEARTBEAT_EVERY_MS
         for (const to of ready.keys()) {
           emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
         }
@@ -118,7 +124,10 @@ export class Coordinator {
     const expected = known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
     const readyCount = expected.filter((peer) => gathering.ready.has(peer)).length
 
-    if (last === undefined || 2 * readyCount >= expected.length) {
+    // The grace period begins once half are ready. In the first round it begins at once, because
+    // most peers may not be averaging this vector at all.
+    const isFirstRound = last === undefined
+    if (isFirstRound || 2 * readyCount >= expected.length) {
       // New members of the last group may still be downloading its base, and get extra time.
       const isLoading = last?.base && last.members.some(({ hasBase }) => !hasBase)
       const lengths = [...gathering.ready.values()].map(({ length }) => length)
@@ -130,7 +139,7 @@ export class Coordinator {
     return readyCount === expected.length || nowMs >= gathering.closesAtMs
   }
 
-  #close(tag: string, ready: Candidate[]): void {
+  #formGroup(tag: string, ready: Candidate[]): void {
     const { random, emit } = this.#context
     this.#gatherings.delete(tag)
 
@@ -150,6 +159,7 @@ export class Coordinator {
       ...plan,
       kind: 'group',
       tag,
+      // Replaced below by the ticket of each recipient.
       ticket: 0,
       id,
       round: round + 1,

@@ -1,4 +1,6 @@
-// Averages vectors with the peers of a room. ../README.md describes the rounds.
+// Averages vectors with the peers of a room. ../README.md describes the rounds. A *tag*
+// identifies one vector, and a `Series` runs our side of all rounds for that tag. One peer per tag
+// acts as the *coordinator*, which forms the group for each round.
 //
 // Invariants
 // 1. Each `average` input ends with one `resolve` or `reject`, unless it is aborted.
@@ -47,7 +49,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
       }
     }
 
-    this.#receive(input)
+    this.#handle(input)
 
     for (const series of this.#series.values()) {
       series.advance()
@@ -57,7 +59,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     return this.#effects
   }
 
-  #receive(input: AveragingInput): void {
+  #handle(input: AveragingInput): void {
     const { peers } = this.#context
     switch (input.kind) {
       case 'peer':
@@ -88,10 +90,12 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
 
   #receiveFrame(from: string, frame: AveragingFrame): void {
     const { skipped, emit } = this.#context
+    // A coordinator that we skipped only for its silence has just shown that it is alive.
     if (skipped.get(from)?.wasSilent) {
       skipped.delete(from)
     }
 
+    // These two frames are for us as a coordinator, and all others for us as a member.
     if (frame.kind === 'ready') {
       return this.#coordinator.ready(from, frame)
     }

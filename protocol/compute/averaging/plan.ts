@@ -1,5 +1,8 @@
 // Plans a round of averaging. It chooses the schedule, estimates the duration, arranges a large
 // group in a grid, and assigns each owner its segment.
+//
+// There are two schedules. In a *butterfly*, each member owns a segment of the vector, and averages
+// that segment for everyone. In a *ring*, segments travel from neighbour to neighbour.
 
 import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import type { Frame } from '../frames.ts'
@@ -36,6 +39,7 @@ const KBPS_MIN = 500
 /** A grid needs three steps, whereas a single row needs two. */
 const GRID_SLOWDOWN = 3 / 2
 
+/** A peer that is ready to average, with what it has reported about its vector and links. */
 export type Candidate = Frame<'ready'> & { readonly peer: string }
 
 export interface Plan {
@@ -57,8 +61,10 @@ export function planRound(members: readonly Candidate[]): Plan {
   const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
   const latencyMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips)) / 2
+  // Each member uploads all segments but one, twice: to be averaged, and as the result.
   const uplinkMs = (2 * bits * (count - 1)) / count / Math.min(...estimateUplinks(members))
 
+  // A relayed link carries one segment in each of those two steps. A rate of 0 is unmeasured.
   const names = new Set(members.map(({ peer }) => peer))
   const relays = members.flatMap(({ relayed }) => relayed.filter(({ peer }) => names.has(peer)))
   const relayKbps = Math.max(KBPS_MIN, median(relays.map(({ kbps }) => kbps || RELAY_KBPS_ASSUMED)))
@@ -69,8 +75,9 @@ export function planRound(members: readonly Candidate[]): Plan {
   const butterflyMs = count > ROW_PEERS_MAX ? GRID_SLOWDOWN * rowMs : rowMs
   const ringMs = 2 * (count - 1) * latencyMs + uplinkMs
 
-  const mayRing = isExact && count > 2 && count <= RING_PEERS_MAX && ringMs < butterflyMs
-  const ring = mayRing ? directRing(members.slice(0, 1), members.slice(1)) : undefined
+  const allowsRing = isExact && count > 2 && count <= RING_PEERS_MAX
+  const prefersRing = allowsRing && ringMs < butterflyMs
+  const ring = prefersRing ? findDirectRing(members.slice(0, 1), members.slice(1)) : undefined
 
   return {
     isRing: ring !== undefined,
@@ -83,7 +90,7 @@ export function planRound(members: readonly Candidate[]): Plan {
  * Extends the path to a ring in which all adjacent members have direct links. Returns undefined if
  * there is no such ring.
  */
-function directRing(
+function findDirectRing(
   path: readonly Candidate[],
   others: readonly Candidate[],
 ): readonly Candidate[] | undefined {
@@ -97,7 +104,7 @@ function directRing(
       continue
     }
 
-    const ring = directRing([...path, next], others.toSpliced(i, 1))
+    const ring = findDirectRing([...path, next], others.toSpliced(i, 1))
     if (ring !== undefined) {
       return ring
     }
@@ -125,16 +132,16 @@ function estimateUplinks(members: readonly { readonly uplinkKbps: number }[]): n
 }
 
 /**
- * Returns when to give up waiting for data that should take `timeMs`. `order` multiplies the
+ * Returns when to give up waiting for data that should take `timeMs`. `factor` multiplies the
  * timeout, so that later steps can wait longer.
  */
 export function stallsAtMs(
   { progressAtMs }: Context,
   beganMs: number,
   timeMs: number,
-  order = 1,
+  factor = 1,
 ): number {
-  const stallMs = order * Math.max(STALL_MS_MIN, 4 * timeMs)
+  const stallMs = factor * Math.max(STALL_MS_MIN, 4 * timeMs)
   const lastProgressMs = Math.max(beganMs, progressAtMs())
 
   return Math.min(beganMs + STALLS_MAX * stallMs, lastProgressMs + stallMs)

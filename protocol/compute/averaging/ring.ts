@@ -22,6 +22,7 @@ export class Ring implements Exchange {
     this.#setup = setup
     this.#members = setup.group.members.map(({ peer }) => peer)
     this.#position = this.#members.indexOf(context.self)
+    // Each member divides its values up front, so that the sum is the mean.
     this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
     this.#beganMs = context.nowMs
     this.#send()
@@ -37,6 +38,7 @@ export class Ring implements Exchange {
       return false
     }
 
+    // What we receive in this step is what we pass on in the next.
     const segment = this.#segment(step + 1)
     const values = decodeValues(data, segment.length, false)
     if (values === undefined) {

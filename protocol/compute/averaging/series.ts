@@ -2,11 +2,15 @@
 // hash of a vector's name, length and compression. Each call of `average` waits for a group,
 // exchanges values with it, and adds the mean change to the *base*, which is the previous average
 // that the group shares.
+//
+// A call first *waits*: it asks one peer, the coordinator, for a group. It then runs a *round* with
+// that group. If the round fails, the call waits again. call-state.ts describes both states.
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { ATTEMPTS_MAX, GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
 import { Butterfly } from './butterfly.ts'
+import type { Call, Round, Waiting } from './call-state.ts'
 import { decodeValues, encodeValues } from './compression.ts'
 import { loadMs, stallsAtMs } from './plan.ts'
 import { Ring } from './ring.ts'
@@ -27,54 +31,6 @@ const EARLY_SLACK_BYTES = 4_096
 /** Stands for the base of a round that starts from zero. */
 const NO_BASE = new Float32Array()
 
-interface Call {
-  /**
-   * The application's vector. Its values are interleaved (see vectors.ts), unless an exact mean was
-   * requested.
-   */
-  readonly vector: Vector
-  readonly beganMs: number
-  attempts: number
-  sentBytes: number
-  state: Waiting | Round
-}
-
-interface Waiting {
-  readonly kind: 'waiting'
-  readonly ticket: number
-  /**
-   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator
-   * may still include us in a group before our `cancel` arrives.
-   */
-  readonly contacted: string[]
-  /** The coordinators that timed out. This call does not use them again, even if they recover. */
-  readonly failed: string[]
-  /** Values that arrived before the `group` frame. */
-  readonly early: { readonly from: string; readonly frame: Frame<'values'> }[]
-  /** When the coordinator counts as silent, unless it sends another heartbeat. */
-  silentAtMs: number
-  /** When we give up on the coordinator even if it keeps sending heartbeats. */
-  untilMs: number
-}
-
-interface Round {
-  readonly kind: 'round'
-  readonly group: Frame<'group'>
-  readonly exchange: Exchange | undefined
-  /**
-   * Initially this holds our contribution. After the exchange, it holds the part of our
-   * contribution that was not delivered.
-   */
-  readonly unsent: Vector
-  /** Members from which we can still request the group's base, sorted by round-trip time. */
-  readonly holders: string[]
-  loading?: { readonly from: string; readonly beganMs: number; vector?: Vector } | undefined
-  base: Vector | undefined
-  mean: Vector | undefined
-  /** Set while the result is being hashed. */
-  result?: Vector
-}
-
 export class Series {
   readonly #context: Context
   readonly #tag: string
@@ -88,10 +44,10 @@ export class Series {
    * The residual left by compression and by parts that arrived late. It is added to our next
    * contribution.
    */
-  #unsent: Vector | undefined
+  #residual: Vector | undefined
   /** Peers that have downloaded the base in this round. Each may do so only once. */
-  readonly #served = new Set<string>()
-  #round = 0
+  readonly #servedPeers = new Set<string>()
+  #lastRoundNumber = 0
   #call: Call | undefined
 
   constructor(context: Context, tag: string, compress: Compress) {
@@ -111,8 +67,10 @@ export class Series {
     }
 
     const exchangeAtMs = state.mean ? Infinity : state.exchange!.wakeAtMs
-    return Math.min(exchangeAtMs, this.#loadsUntilMs(state))
+    return Math.min(exchangeAtMs, this.#loadDeadlineMs(state))
   }
+
+  // ---- inputs -----------------------------------------------------------------------------------
 
   begin(own: Vector): void {
     const vector = this.#compress === false ? own : interleave(own, 'spread')
@@ -121,7 +79,7 @@ export class Series {
       beganMs: this.#context.nowMs,
       attempts: 1,
       sentBytes: 0,
-      state: this.#waiting(),
+      state: this.#beginWaiting(),
     }
   }
 
@@ -138,9 +96,10 @@ export class Series {
   receive(from: string, frame: Frame<'wait' | 'group' | 'values' | 'load' | 'base'>): boolean {
     const call = this.#call
     if (frame.kind === 'load') {
-      return this.#serve(from, frame.base)
+      return this.#serveBase(from, frame.base)
     }
 
+    // A coordinator also answers our `cancel` with a heartbeat, so that one is expected.
     if (call === undefined) {
       return frame.kind === 'wait'
     }
@@ -154,7 +113,7 @@ export class Series {
         return true
 
       case 'group':
-        return state.kind === 'waiting' && this.#join(call, state, from, frame)
+        return state.kind === 'waiting' && this.#joinGroup(call, state, from, frame)
 
       case 'values':
         if (state.kind === 'waiting') {
@@ -167,38 +126,6 @@ export class Series {
     }
   }
 
-  /** Holds values until the `group` frame arrives, but at most two whole vectors per sender. */
-  #holdEarlyValues(state: Waiting, early: Waiting['early'][number], length: number): boolean {
-    const held = [...state.early.filter(({ from }) => from === early.from), early]
-    const sizes = held.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
-    const bytes = sizes.reduce((sum, size) => sum + size, 0)
-
-    const bytesMax = 2 * length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
-    if (bytes > bytesMax) {
-      return false
-    }
-
-    state.early.push(early)
-    return true
-  }
-
-  #receiveBase(round: Round, from: string, data: Uint8Array, length: number): boolean {
-    const { loading } = round
-    if (loading?.from !== from || loading.vector !== undefined) {
-      return false
-    }
-
-    const vector = decodeValues(data, length, false)
-    if (vector === undefined) {
-      round.loading = undefined
-    } else {
-      round.loading = { ...loading, vector }
-      this.#context.emit({ kind: 'hash', tag: this.#tag, vector })
-    }
-
-    return true
-  }
-
   /** Handles the hash of a downloaded base, or of our result, which becomes the next base. */
   hashed(vector: Vector, hash: string): void {
     const round = this.#call?.state
@@ -207,13 +134,14 @@ export class Series {
     }
 
     if (round.loading?.vector === vector) {
+      // If the holder sent a wrong base, `advance` asks the next holder.
       round.loading = undefined
       if (hash === round.group.base) {
         round.base = vector
       }
     } else if (round.result === vector) {
       this.#bases = [{ vector, hash }, ...this.#bases.slice(0, 1)]
-      this.#unsent = round.exchange && round.unsent
+      this.#residual = round.exchange === undefined ? undefined : round.unsent
       this.#resolve(round, interleave(vector, 'gather'))
     }
   }
@@ -224,7 +152,7 @@ export class Series {
     if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
       if (call.attempts < ATTEMPTS_MAX) {
         call.attempts++
-        call.state = this.#waiting()
+        call.state = this.#beginWaiting()
       } else {
         this.#call = undefined
         this.#context.emit({ kind: 'reject', tag: this.#tag })
@@ -236,7 +164,9 @@ export class Series {
     }
   }
 
-  #waiting(): Waiting {
+  // ---- waiting for a group ----------------------------------------------------------------------
+
+  #beginWaiting(): Waiting {
     const ticket = randomU32(this.#context.random)
     return {
       kind: 'waiting',
@@ -258,6 +188,7 @@ export class Series {
     const current = state.contacted.at(-1)
     const isOverdue = nowMs >= this.wakeAtMs
 
+    // The coordinator has gone silent, or has kept us waiting for too long.
     if (isOverdue && current !== undefined && current !== self) {
       state.failed.push(current)
       skipped.set(current, {
@@ -299,7 +230,7 @@ export class Series {
       kind: 'ready',
       tag: this.#tag,
       ticket,
-      round: this.#round,
+      round: this.#lastRoundNumber,
       length,
       isExact: this.#compress === false,
       base: this.#bases[0]?.hash ?? '',
@@ -316,8 +247,25 @@ export class Series {
     }
   }
 
+  /** Holds values until the `group` frame arrives, but at most two whole vectors per sender. */
+  #holdEarlyValues(state: Waiting, early: Waiting['early'][number], length: number): boolean {
+    const held = [...state.early.filter(({ from }) => from === early.from), early]
+    const sizes = held.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
+    const bytes = sizes.reduce((sum, size) => sum + size, 0)
+
+    const bytesMax = 2 * length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
+    if (bytes > bytesMax) {
+      return false
+    }
+
+    state.early.push(early)
+    return true
+  }
+
+  // ---- running a round --------------------------------------------------------------------------
+
   /** Starts a round with the group. Returns false if the group is stale or invalid. */
-  #join(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
+  #joinGroup(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
     const { self, linkTo } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
     const [ownBase] = this.#bases
@@ -332,6 +280,7 @@ export class Series {
       return false
     }
 
+    // An earlier coordinator has answered after all, so we withdraw from the current one.
     if (from !== state.contacted.at(-1)) {
       this.#cancel(state)
     }
@@ -345,11 +294,12 @@ export class Series {
       add(unsent, ownBase.vector, -1)
     }
 
-    if (this.#unsent !== undefined) {
-      add(unsent, this.#unsent)
+    if (this.#residual !== undefined) {
+      add(unsent, this.#residual)
     }
 
-    const exchange = names.size > 1 ? this.#exchange(group, unsent, contributes) : undefined
+    // A peer that is alone has nothing to exchange, and its own vector is the mean.
+    const exchange = names.size > 1 ? this.#createExchange(group, unsent, contributes) : undefined
     for (const early of state.early) {
       if (early.frame.id === group.id) {
         exchange?.receive(early.from, early.frame)
@@ -361,6 +311,8 @@ export class Series {
       .map(({ peer }) => peer)
       .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
 
+    // In these cases the mean is the result itself. Otherwise it is a change to the group's base,
+    // which we have to download unless we hold it.
     const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
     const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
     call.state = {
@@ -373,11 +325,11 @@ export class Series {
       mean: exchange ? undefined : vector,
     }
 
-    this.#served.clear()
+    this.#servedPeers.clear()
     return true
   }
 
-  #exchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
+  #createExchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
     // The first round exchanges whole vectors rather than changes, and `top` would discard nearly
     // all of their values.
     const compress = this.#compress === 'top' && group.base === '' ? 'int8' : this.#compress
@@ -389,6 +341,10 @@ export class Series {
     return isRing ? new Ring(this.#context, setup) : new Butterfly(this.#context, setup)
   }
 
+  /**
+   * Moves the round on. It needs both the mean and the base, which arrive in either order. Their
+   * sum is then hashed, and `hashed` ends the call.
+   */
   #advanceRound(round: Round): 'failed' | undefined {
     const mean = round.mean ?? round.exchange!.advance()
     if (mean === 'failed') {
@@ -398,7 +354,7 @@ export class Series {
     round.mean = mean
 
     if (round.base === undefined) {
-      return this.#load(round)
+      return this.#loadBase(round)
     }
 
     if (mean === undefined || round.result !== undefined) {
@@ -415,11 +371,29 @@ export class Series {
     return undefined
   }
 
+  #resolve({ group, exchange }: Round, vector: Vector): void {
+    const { sentBytes, beganMs } = this.#call!
+    this.#call = undefined
+    this.#lastRoundNumber = group.round
+
+    const report = {
+      number: group.round,
+      peers: group.members.length,
+      bytes: sentBytes,
+      ms: this.#context.nowMs - beganMs,
+      schedule: exchange instanceof Ring ? 'ring' : 'butterfly',
+    } as const
+
+    this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
+  }
+
+  // ---- transferring the base to a new peer ------------------------------------------------------
+
   /** Requests the group's base from one holder at a time. */
-  #load(round: Round): 'failed' | undefined {
+  #loadBase(round: Round): 'failed' | undefined {
     const { peers, nowMs } = this.#context
     const { loading, holders, group } = round
-    if (loading !== undefined && nowMs < this.#loadsUntilMs(round) && peers.has(loading.from)) {
+    if (loading !== undefined && nowMs < this.#loadDeadlineMs(round) && peers.has(loading.from)) {
       return undefined
     }
 
@@ -437,16 +411,33 @@ export class Series {
     return undefined
   }
 
-  #loadsUntilMs({ loading, group }: Round): number {
+  #loadDeadlineMs({ loading, group }: Round): number {
     return loading ? stallsAtMs(this.#context, loading.beganMs, group.timeMs) : Infinity
   }
 
+  #receiveBase(round: Round, from: string, data: Uint8Array, length: number): boolean {
+    const { loading } = round
+    if (loading?.from !== from || loading.vector !== undefined) {
+      return false
+    }
+
+    const vector = decodeValues(data, length, false)
+    if (vector === undefined) {
+      round.loading = undefined
+    } else {
+      round.loading = { ...loading, vector }
+      this.#context.emit({ kind: 'hash', tag: this.#tag, vector })
+    }
+
+    return true
+  }
+
   /** Sends a base to a peer that has requested it, or no data if we cannot or will not. */
-  #serve(peer: string, hash: string): boolean {
-    const isRepeat = this.#served.has(peer)
+  #serveBase(peer: string, hash: string): boolean {
+    const isRepeat = this.#servedPeers.has(peer)
     const base = isRepeat ? undefined : this.#bases.find((known) => known.hash === hash)
 
-    this.#served.add(peer)
+    this.#servedPeers.add(peer)
     this.#send(peer, {
       kind: 'base',
       tag: this.#tag,
@@ -454,22 +445,6 @@ export class Series {
     })
 
     return true
-  }
-
-  #resolve({ group, exchange }: Round, vector: Vector): void {
-    const { sentBytes, beganMs } = this.#call!
-    this.#call = undefined
-    this.#round = group.round
-
-    const report = {
-      number: group.round,
-      peers: group.members.length,
-      bytes: sentBytes,
-      ms: this.#context.nowMs - beganMs,
-      schedule: exchange instanceof Ring ? 'ring' : 'butterfly',
-    } as const
-
-    this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
   }
 
   #send(to: string, frame: AveragingFrame): void {

@@ -1,8 +1,12 @@
 // The inputs and effects of the averaging machine, and the types that its components share.
+//
+// A *tag* identifies one vector across rounds and peers. It is a hash of the vector's name, length
+// and compression. The *coordinator* is the peer that forms the group for a round.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 
+/** 8 bits per value, only the largest values, or no compression. See compression.ts. */
 export type Compress = 'int8' | 'top' | false
 export type Vector = Float32Array<ArrayBuffer>
 export type AveragingFrame = Frame<
@@ -33,6 +37,7 @@ export interface AveragingConfig {
 }
 
 export type AveragingInput =
+  /** A peer has opened or closed compute. */
   | { readonly kind: 'peer'; readonly peer: string; readonly isPresent: boolean }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: AveragingFrame }
   /** The machine takes ownership of the vector. */
@@ -43,6 +48,7 @@ export type AveragingInput =
       readonly compress: Compress
     }
   | { readonly kind: 'abort'; readonly tag: string }
+  /** The answer to a `hash` effect. */
   | {
       readonly kind: 'hashed'
       readonly tag: string
@@ -51,6 +57,7 @@ export type AveragingInput =
     }
   | { readonly kind: 'wake' }
 
+/** Statistics about one call. `bytes` counts the vector data that we sent. */
 export interface RoundReport {
   readonly number: number
   readonly peers: number
@@ -70,6 +77,7 @@ export type AveragingEffect =
       readonly vector: Vector
       readonly report: RoundReport
     }
+  /** Too many rounds in a row have failed. */
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
@@ -97,6 +105,7 @@ export interface ExchangeSetup {
   send(to: string, values: StepValues): void
 }
 
+/** One member's side of a round: a butterfly (butterfly.ts) or a ring (ring.ts). */
 export interface Exchange {
   /** Returns false if the values are invalid, or not expected from this peer. */
   receive(from: string, frame: Frame<'values'>): boolean

@@ -41,11 +41,11 @@ function rootMeanSquare(values: Vector): number {
  * size.
  */
 export function clip(vectors: readonly Vector[], factor: number): void {
-  const filled = vectors.filter(({ length }) => length > 0)
-  const sizes = filled.map(rootMeanSquare)
+  const nonEmpty = vectors.filter(({ length }) => length > 0)
+  const sizes = nonEmpty.map(rootMeanSquare)
   const limit = factor * median(sizes)
 
-  for (const [i, vector] of filled.entries()) {
+  for (const [i, vector] of nonEmpty.entries()) {
     if (sizes[i]! > limit) {
       scale(vector, limit / sizes[i]!)
     }
@@ -80,31 +80,32 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
 
   clip(vectors, 1)
 
-  const dropped = Math.floor(count / 4)
+  const trimmedPerEnd = Math.floor(count / 4)
 
   // At every position, each pass moves the smallest value to one end and the largest to the other.
-  for (let low = 0, high = count - 1; low < dropped; low++, high--) {
+  for (let low = 0, high = count - 1; low < trimmedPerEnd; low++, high--) {
     for (let k = low + 1; k <= high; k++) {
-      order(vectors[low]!, vectors[k]!)
+      sortPairs(vectors[low]!, vectors[k]!)
     }
 
     for (let k = low + 1; k < high; k++) {
-      order(vectors[k]!, vectors[high]!)
+      sortPairs(vectors[k]!, vectors[high]!)
     }
   }
 
-  for (const vector of vectors.slice(dropped, count - dropped)) {
+  for (const vector of vectors.slice(trimmedPerEnd, count - trimmedPerEnd)) {
     add(mean, vector)
   }
 
-  return scale(mean, 1 / (count - 2 * dropped))
+  return scale(mean, 1 / (count - 2 * trimmedPerEnd))
 }
 
 /**
  * Swaps values so that `low` holds the smaller of each pair. It avoids branches, which the CPU
  * would often mispredict.
  */
-function order(low: Vector, high: Vector): void {
+function sortPairs(low: Vector, high: Vector): void {
+  // Integer views of the same memory let us swap the floats with XOR.
   const lows = new Int32Array(low.buffer, low.byteOffset, low.length)
   const highs = new Int32Array(high.buffer, high.byteOffset, high.length)
 

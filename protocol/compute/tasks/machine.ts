@@ -11,6 +11,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { STUCK_MS } from '../limits.ts'
+import type { JobConfig, JobEffect, JobInput } from './types.ts'
 
 /**
  * Each worker has one running task and one queued task, so that it is not idle during a round trip.
@@ -28,41 +29,9 @@ const JOB_TICK_MS = 100
  */
 const OPEN_TASKS_MAX = 2_048
 
-export interface JobConfig {
-  readonly self: string
-  /** The indices of the tasks that have no result yet. */
-  readonly tasks: readonly number[]
-  readonly copies: number
-}
-
-export type JobInput =
-  /** The number of workers of each peer, including this one. This must be the job's first input. */
-  | { readonly kind: 'peers'; readonly workers: ReadonlyMap<string, number> }
-  | { readonly kind: 'frame'; readonly from: string; readonly frame: Frame<'result' | 'heartbeat'> }
-  | { readonly kind: 'wake' }
-
-export type JobEffect =
-  | { readonly kind: 'assign'; readonly peer: string; readonly index: number }
-  | {
-      readonly kind: 'accept'
-      readonly peer: string
-      readonly index: number
-      readonly data: Uint8Array
-    }
-  /** Withdraw an accepted result, because it can no longer be trusted. */
-  | { readonly kind: 'revoke'; readonly index: number }
-  /** Report a peer whose result was wrong. That peer gets no more tasks. */
-  | { readonly kind: 'distrust'; readonly peer: string; readonly index: number }
-  | { readonly kind: 'resolve' }
-  | ({ readonly kind: 'reject'; readonly index: number } & Failure)
-
-export interface Failure {
-  readonly why: 'threw' | 'declined' | 'disputed' | 'too-few-peers'
-  readonly message?: Uint8Array
-}
-
 interface Task {
   readonly index: number
+  /** What each peer has returned for the task, or the message of the error that it threw. */
   readonly results: Map<string, Uint8Array>
   readonly errors: Map<string, Uint8Array>
   /** The peers that are currently working on the task, each with the time of its assignment. */
@@ -89,7 +58,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   readonly #begun = new Map<number, Task>()
   readonly #open = new Set<Task>()
   /** The error message of a peer that declined a task. Our own worker's takes precedence. */
-  #declined: Uint8Array | undefined
+  #declineMessage: Uint8Array | undefined
   /** A moving average of the time from an assignment to its result. */
   #meanTaskMs: number | undefined
   /** The last time at which some peer was working on the job. */
@@ -130,10 +99,12 @@ export class Job implements Machine<JobInput, JobEffect> {
     return this.#effects
   }
 
+  // ---- peers ------------------------------------------------------------------------------------
+
   #setPeers(workers: ReadonlyMap<string, number>): void {
     for (const name of this.#peers.keys()) {
       if (!workers.has(name)) {
-        this.#remove(name)
+        this.#removePeer(name)
       }
     }
 
@@ -144,7 +115,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
   }
 
-  #remove(name: string): void {
+  #removePeer(name: string): void {
     for (const task of this.#peers.get(name)?.tasks ?? []) {
       task.holders.delete(name)
     }
@@ -154,17 +125,18 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   #exclude(name: string): void {
     this.#excluded.add(name)
-    this.#remove(name)
-  }
-
-  #end(effect: JobEffect): void {
-    this.#isOver = true
-    this.#effects.push(effect)
+    this.#removePeer(name)
   }
 
   get #hasOwnWorker(): boolean {
     return this.#peers.has(this.#config.self)
   }
+
+  #silenceMs(name: string): number {
+    return this.#nowMs - (this.#peers.get(name)?.lastSeenAtMs ?? 0)
+  }
+
+  // ---- judging results --------------------------------------------------------------------------
 
   #receiveFrame(from: string, frame: Frame<'result' | 'heartbeat'>): void {
     const peer = this.#peers.get(from)
@@ -187,15 +159,15 @@ export class Job implements Machine<JobInput, JobEffect> {
     task.holders.delete(from)
 
     if (frame.status === 'declined') {
-      if (from === this.#config.self || this.#declined === undefined) {
-        this.#declined = frame.data
+      if (from === this.#config.self || this.#declineMessage === undefined) {
+        this.#declineMessage = frame.data
       }
 
       return this.#exclude(from)
     }
 
     if (frame.status === 'threw') {
-      return this.#threw(task, from, frame.data)
+      return this.#receiveError(task, from, frame.data)
     }
 
     this.#meanTaskMs = 0.9 * (this.#meanTaskMs ?? tookMs) + 0.1 * tookMs
@@ -213,7 +185,7 @@ export class Job implements Machine<JobInput, JobEffect> {
    * The job fails once a task has thrown on two peers. If we have a worker, it must be one of those
    * two, so that two hostile peers cannot make a job fail.
    */
-  #threw(task: Task, from: string, message: Uint8Array): void {
+  #receiveError(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
 
     const own = task.errors.get(this.#config.self)
@@ -237,10 +209,14 @@ export class Job implements Machine<JobInput, JobEffect> {
       ? largest.length === all.length
       : 2 * largest.length > all.length
     const confirmed = isDecided && largest.length >= this.#config.copies ? largest[0] : undefined
-    const winner = all.find(({ peer }) => peer === this.#config.self) ?? confirmed
+    const own = all.find(({ peer }) => peer === this.#config.self)
+    const winner = own ?? confirmed
 
+    // A new result, or the loss of a distrusted peer's result, can overturn an accepted one.
     const { accepted } = task
-    if (accepted !== undefined && (winner === undefined || !equalBytes(winner.data, accepted))) {
+    const isOverturned =
+      accepted !== undefined && (winner === undefined || !equalBytes(winner.data, accepted))
+    if (isOverturned) {
       task.accepted = undefined
       this.#open.add(task)
       this.#effects.push({ kind: 'revoke', index })
@@ -270,6 +246,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
   }
 
+  /** Excludes a peer that returned a wrong result, and discards all its other results too. */
   #distrust(peer: string, index: number): void {
     this.#exclude(peer)
     this.#effects.push({ kind: 'distrust', peer, index })
@@ -283,6 +260,12 @@ export class Job implements Machine<JobInput, JobEffect> {
       this.#evaluate(task)
     }
   }
+
+  #isDisputed({ agreeing, results, errors }: Task): boolean {
+    return agreeing < results.size || errors.size > 0
+  }
+
+  // ---- assigning tasks --------------------------------------------------------------------------
 
   /** Assigns tasks round-robin, so that even a small job is spread across all peers. */
   #assign(): void {
@@ -299,7 +282,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return false
     }
 
-    const task = this.#nextFor(peer)
+    const task = this.#chooseTask(peer)
     if (task === undefined) {
       return false
     }
@@ -316,7 +299,11 @@ export class Job implements Machine<JobInput, JobEffect> {
     return true
   }
 
-  #nextFor({ name, tasks, workers }: Peer): Task | undefined {
+  /**
+   * Chooses a peer's next task: one that needs another peer, or else a new one, or else a duplicate
+   * of one that is taking too long.
+   */
+  #chooseTask({ name, tasks, workers }: Peer): Task | undefined {
     const isNew = ({ results, errors, holders }: Task) =>
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
@@ -326,7 +313,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     // the confirmation of other peers' results to those peers, if there are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
     const urgent = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
-    const needsPeer = (task: Task) => this.#needs(task, isSelf)
+    const needsPeer = (task: Task) => this.#needsAnotherPeer(task, isSelf)
 
     const next = urgent.find(needsPeer) ?? this.#beginTask()
     if (next !== undefined) {
@@ -334,7 +321,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
 
     const hasIdleWorker = tasks.size < workers
-    return open.find(needsPeer) ?? (hasIdleWorker ? this.#slowest(open) : undefined)
+    return open.find(needsPeer) ?? (hasIdleWorker ? this.#findStraggler(open) : undefined)
   }
 
   #beginTask(): Task | undefined {
@@ -350,20 +337,18 @@ export class Job implements Machine<JobInput, JobEffect> {
     return task
   }
 
-  #isDisputed({ agreeing, results, errors }: Task): boolean {
-    return agreeing < results.size || errors.size > 0
-  }
-
   /**
    * Returns true if the task needs one more peer. Assigned peers that have stopped responding do
    * not count.
    */
-  #needs(task: Task, isSelf: boolean): boolean {
+  #needsAnotherPeer(task: Task, isSelf: boolean): boolean {
     const { self, copies } = this.#config
+    // Our own result will settle the task.
     if (task.holders.has(self)) {
       return false
     }
 
+    // Only our own worker can settle a dispute, so we do not spend other peers on it.
     if (this.#isDisputed(task) && this.#hasOwnWorker && !task.errors.has(self)) {
       return isSelf
     }
@@ -376,16 +361,14 @@ export class Job implements Machine<JobInput, JobEffect> {
    * Returns a straggler to duplicate: a task whose latest assignment has taken over twice the usual
    * time.
    */
-  #slowest(open: readonly Task[]): Task | undefined {
+  #findStraggler(open: readonly Task[]): Task | undefined {
     const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_MS : 2 * this.#meanTaskMs
     return open.find(
       ({ holders }) => holders.size > 0 && this.#nowMs - Math.max(...holders.values()) > slowMs,
     )
   }
 
-  #silenceMs(name: string): number {
-    return this.#nowMs - (this.#peers.get(name)?.lastSeenAtMs ?? 0)
-  }
+  // ---- ending the job ---------------------------------------------------------------------------
 
   /**
    * Resolves when all results are accepted. Rejects when no peer has been able to make progress for
@@ -411,13 +394,15 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
+    // Nobody is working on the job. If a peer has told us why, we fail at once with its message.
+    // Otherwise we wait a while for more peers.
     const thrown = open.find(({ errors }) => errors.size > 0)
     const message =
       thrown && (thrown.errors.get(this.#config.self) ?? [...thrown.errors.values()][0])
     if (thrown && message) {
       this.#end({ kind: 'reject', index: thrown.index, why: 'threw', message })
-    } else if (this.#declined) {
-      this.#end({ kind: 'reject', index, why: 'declined', message: this.#declined })
+    } else if (this.#declineMessage) {
+      this.#end({ kind: 'reject', index, why: 'declined', message: this.#declineMessage })
     } else if (this.#nowMs - this.#busyAtMs >= STUCK_MS) {
       const disputed = open.find((task) => this.#isDisputed(task))
       this.#end({
@@ -426,5 +411,10 @@ export class Job implements Machine<JobInput, JobEffect> {
         why: disputed ? 'disputed' : 'too-few-peers',
       })
     }
+  }
+
+  #end(effect: JobEffect): void {
+    this.#isOver = true
+    this.#effects.push(effect)
   }
 }

@@ -43,24 +43,32 @@ export type Checkpoint = t.Infer<typeof CHECKPOINT>
 
 /** The vertices of one decision, in their final order. */
 export const ORDER = t.list(t.record({ id: ID, isAccepted: t.flag }))
+/** The vertices of a batch that have no child in it. All others are their ancestors. */
 const TIPS = t.list(ID, { max: TIPS_MAX })
 /**
  * The value on which the agreement decides. It holds the tips, and the hashes of the order and the
  * checkpoint that follow from them.
  */
 export const SUMMARY = t.record({ number: t.u32, order: HASH, checkpoint: HASH, tips: TIPS })
+/** Proves that a vertex is final: `decision` vouches for `order`, which lists the vertex. */
 export const PROOF = t.record({ vertex: BYTES, order: BYTES, decision: t.rest })
 
 export const MESSAGE = t.union({
   vertices: { vertices: t.list(BYTES, { max: BATCH_BYTES_MAX / SIZES.signaturePublicKey }) },
+  /** Sent in place of a requested batch that the sender no longer has. */
   checkpoint: { checkpoint: CHECKPOINT },
   /**
    * Requests the vertices that are not in `have`: those of the batch with this digest, or else
    * pending ones. `number` is the sender's checkpoint.
    */
   sync: {
+    /**
+     * `fetch`: the sender lacks a proposed batch, or pending vertices. `behind`: it lacks a decided
+     * batch. `gossip`: it wants to compare pending vertices in both directions.
+     */
     reason: t.oneOf('fetch', 'gossip', 'behind'),
     number: t.u32,
+    /** Empty if the sender wants no particular batch. */
     digest: TEXT,
     have: t.list(ID),
   },

@@ -4,6 +4,10 @@
 //   middle box     18,747   delivery hop 32 ‖ delivery box
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 //   info                    "waypost/1 private" ‖ layer 1 ‖ tick 4
+//
+// A *cell* is the fixed-size packet of private routes, and *hops* are the peers that forward it.
+// The middle hop opens the outer box, and the delivery hop the inner one. Numbers are sizes in
+// bytes.
 
 import { concat, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -76,6 +80,7 @@ export async function openBox(
   layer: Layer,
   { tick, box }: { readonly tick: number; readonly box: Uint8Array },
 ): Promise<BoxContent | undefined> {
+  // All cells are padded to the same size, so we cut the box to the size of this layer.
   const sealed = box.subarray(0, layer === 'middle' ? MIDDLE_BOX_BYTES : DELIVERY_BOX_BYTES)
   const plain = await open(suite, key, sealed, hpkeOptions(layer, tick))
   if (plain === undefined) {

@@ -1,6 +1,11 @@
 // The state machine of a hop. It collects the cells of each tick, and forwards them together in
 // random order one, two or three ticks later, depending on its layer. A delivery hop also sends
 // each of its users exactly one cell per tick.
+//
+// A *hop* is a peer that forwards private messages, and a route has one from each *layer*: entry,
+// middle and delivery. A *cell* is a packet of fixed size, which holds an encrypted *box* for the
+// next hop. A *tick* is the unit of time. Every user sends one cell in each, with or without a
+// message.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -29,12 +34,15 @@ export interface HopPorts {
   layerOf(peer: PeerId): Layer | undefined
   /** Returns the hops of the next layer that are currently reachable. */
   nextHops(): readonly PeerId[]
+  /** Returns a hash of our list of hops, which our users compare with theirs. */
   listDigest(tick: number): Uint8Array
 }
 
 export type HopInput =
+  /** A user has chosen this hop. It repeats this in every tick. */
   | { readonly kind: 'hello'; readonly from: PeerId; readonly mailbox: PeerId }
   | { readonly kind: 'cell'; readonly from: PeerId; readonly cell: Cell }
+  /** An entry hop has forwarded all its cells of this tick. */
   | { readonly kind: 'end'; readonly from: PeerId; readonly tick: number }
   /** The result of an `open` effect. */
   | { readonly kind: 'opened'; readonly tick: number; readonly content: BoxContent | undefined }
@@ -42,7 +50,9 @@ export type HopInput =
 
 export type HopEffect =
   | { readonly kind: 'send'; readonly to: PeerId; readonly frame: RouteFrame }
+  /** Decrypt the cell's box, and dispatch `opened`. */
   | { readonly kind: 'open'; readonly cell: Cell }
+  /** Store an envelope in a mailbox at the edge. `put` is the body of the request. */
   | { readonly kind: 'put'; readonly mailbox: PeerId; readonly put: Uint8Array }
   | { readonly kind: 'drop'; readonly reason: DropReason | 'too-few-peers' }
 
@@ -63,10 +73,12 @@ interface Batch {
 interface User {
   readonly mailbox: PeerId
   readonly lastSeenTick: number
+  /** At a delivery hop, the envelopes that wait for one of the user's cells. */
   readonly queue: Uint8Array[]
 }
 
 const SEEN_BYTES = 32
+/** An empty box is padded to zeros on the wire, which is how a user recognizes cover traffic. */
 const COVER = new Uint8Array()
 const drop = (reason: Extract<HopEffect, { kind: 'drop' }>['reason']): HopEffect[] => [
   { kind: 'drop', reason },
@@ -75,14 +87,14 @@ const drop = (reason: Extract<HopEffect, { kind: 'drop' }>['reason']): HopEffect
 export class HopMachine implements Machine<HopInput, HopEffect> {
   readonly #ports: HopPorts
   /** Number of ticks between the user sending a cell and this hop forwarding it. */
-  readonly #delay: number
+  readonly #delayTicks: number
   readonly #batches = new Map<number, Batch>()
   readonly #users = new Map<PeerId, User>()
   #tick = 0
 
   constructor(ports: HopPorts) {
     this.#ports = ports
-    this.#delay = LAYERS.indexOf(ports.layer) + 1
+    this.#delayTicks = LAYERS.indexOf(ports.layer) + 1
   }
 
   get wakeAtMs(): number {
@@ -102,16 +114,16 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       return this.#handle(input)
     }
 
-    return [...this.#begin(tick), ...this.#handle(input)]
+    return [...this.#beginTick(tick), ...this.#handle(input)]
   }
 
   #handle(input: HopInput): HopEffect[] {
     switch (input.kind) {
       case 'hello':
-        return this.#admit(input.from, input.mailbox)
+        return this.#admitUser(input.from, input.mailbox)
 
       case 'cell':
-        return this.#accept(input.from, input.cell)
+        return this.#acceptCell(input.from, input.cell)
 
       case 'end':
         if (!this.#isSender(input.from)) {
@@ -143,7 +155,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return []
   }
 
-  #admit(id: PeerId, mailbox: PeerId): HopEffect[] {
+  #admitUser(id: PeerId, mailbox: PeerId): HopEffect[] {
     if (this.#ports.layer === 'middle') {
       return drop('unexpected')
     }
@@ -172,7 +184,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
    * far ahead. A sender's clock may be up to one tick ahead of ours.
    */
   #findBatch(tick: number): Batch | undefined {
-    const due = this.#tick + 1 - this.#delay
+    const due = this.#tick + 1 - this.#delayTicks
     if (tick !== due && tick !== due + 1) {
       return undefined
     }
@@ -188,7 +200,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return batch
   }
 
-  #accept(from: PeerId, cell: Cell): HopEffect[] {
+  #acceptCell(from: PeerId, cell: Cell): HopEffect[] {
     if (!this.#isSender(from)) {
       return drop('unexpected')
     }
@@ -207,6 +219,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     batch.senders.set(from, count + 1)
 
     if (isEntry) {
+      // An entry hop has no box of its own to open. The cell names the middle hop.
       if (cell.next !== undefined) {
         batch.contents.push({ kind: 'forward', to: cell.next, box: cell.box })
       }
@@ -225,9 +238,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   }
 
   /** Starts a tick, and passes on the batch that is due in it. */
-  #begin(tick: number): HopEffect[] {
+  #beginTick(tick: number): HopEffect[] {
     this.#tick = tick
-    const due = tick - this.#delay
+    const due = tick - this.#delayTicks
     const batch = this.#batches.get(due)
 
     for (const old of this.#batches.keys()) {
@@ -248,6 +261,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         return this.#forwardAsEntry(due, contents)
 
       case 'middle': {
+        // With cells from a single entry hop, that hop could follow its users through us.
         const hasEnoughSenders = (batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN
         return hasEnoughSenders
           ? this.#forward(due, contents)
@@ -259,6 +273,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     }
   }
 
+  /** Forwards the cells of a tick, and tells each user how many users and middle hops we have. */
   #forwardAsEntry(tick: number, contents: readonly BoxContent[]): HopEffect[] {
     const middles = this.#ports.nextHops()
     const sendAll = (peers: Iterable<PeerId>, frame: RouteFrame) =>
@@ -271,6 +286,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       middles,
     })
 
+    // So few cells would not hide who sent which.
     if (contents.length < TICK_USERS_MIN) {
       return [...contents.flatMap(() => drop('too-few-peers')), ...status]
     }
@@ -287,6 +303,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     )
   }
 
+  /** Queues or stores the envelopes of a tick, and sends each user one envelope or else cover. */
   #deliver(tick: number, contents: readonly BoxContent[]): HopEffect[] {
     const queues = new Map([...this.#users.values()].map(({ mailbox, queue }) => [mailbox, queue]))
     const others: HopEffect[] = []

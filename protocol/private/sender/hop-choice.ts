@@ -1,10 +1,13 @@
 // Chooses a user's entry hop and delivery hop. The user keeps both for as long as they work,
 // because every change is another chance of picking a hostile hop.
+//
+// *Hops* are the peers that forward private messages. The entry hop is the first of a route, and
+// the delivery hop the last. The *ranking* is this user's own order of preference among hops.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { type Hop, hopsIn } from '../directory.ts'
+import { type Hop, hopsIn, UNKNOWN_ASN } from '../directory.ts'
 import { LAYER_HOPS_MIN } from '../limits.ts'
 
 export type End = 'entry' | 'delivery'
@@ -39,7 +42,7 @@ export class HopChoice {
   }
 
   /** Adds newly listed hops to the ranking, and stops avoiding those whose time is up. */
-  see(hops: readonly Hop[], tick: number): void {
+  update(hops: readonly Hop[], tick: number): void {
     for (const [hop, untilTick] of this.#avoided) {
       if (untilTick <= tick) {
         this.#avoided.delete(hop)
@@ -75,15 +78,18 @@ export class HopChoice {
   choose(end: End, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
     const { self, trusted } = this.#ports
     const mustTrust = end === 'entry' && trusted.length > 0
-    const isAllowed = ({ id, asn }: Hop) =>
-      mustTrust ? trusted.includes(id) : asn === 0 || asn !== other?.asn
+    const sharesAsn = ({ asn }: Hop) => asn !== UNKNOWN_ASN && asn === other?.asn
+    const isAllowed = (hop: Hop) => (mustTrust ? trusted.includes(hop.id) : !sharesAsn(hop))
     const allowed = hopsIn(hops, end).filter((hop) => hop.id !== self && isAllowed(hop))
 
     // Each criterion gives a hop a cost. A later one matters only if the earlier ones are tied.
     const criteria: ((hop: Hop) => number)[] = [
+      // A hop that we do not avoid, or else the one that we may use again soonest.
       ({ id }) => this.#avoided.get(id) ?? 0,
+      // A trusted hop, and then one in another country than the other end.
       ({ id }) => (trusted.includes(id) ? 0 : 1),
       ({ country }) => (country !== '' && country === other?.country ? 1 : 0),
+      // The hop that is highest in the ranking.
       ({ id }) => (this.ranking.includes(id) ? 0 : 1),
       ({ id }) => this.ranking.indexOf(id),
     ]
@@ -93,6 +99,7 @@ export class HopChoice {
     }
 
     const [best] = allowed.sort(cheapestFirst)
+    // Moving the hop to the top makes us choose it again, also after a reload.
     if (best !== undefined && this.ranking.includes(best.id)) {
       this.ranking = [best.id, ...this.ranking.filter((id) => id !== best.id)]
     }

@@ -3,6 +3,9 @@
 //
 // A user trusts only its own loops. It never evaluates hops based on lost messages, because a
 // change of hops would then reveal that it had sent a message.
+//
+// A route has an entry hop, a middle hop and a delivery hop. The middle hop changes with each cell,
+// while the other two, the *ends*, stay. A user sends one cell per *tick*.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
@@ -35,16 +38,18 @@ export class Loops {
     this.#inTransit.set(tick, { middle, hasReturned: false, others: 0 })
   }
 
-  /**
-   * Records a received envelope. If it is one of our loops, `tick` is the tick in which we sent it.
-   */
-  received(tick?: number): void {
-    for (const [sentTick, loop] of this.#inTransit) {
-      if (sentTick === tick) {
-        loop.hasReturned = true
-      } else if (tick === undefined) {
-        loop.others++
-      }
+  /** Records that the loop which we sent in this tick has come back. */
+  returned(sentTick: number): void {
+    const loop = this.#inTransit.get(sentTick)
+    if (loop !== undefined) {
+      loop.hasReturned = true
+    }
+  }
+
+  /** Records that we have received an envelope that is not one of our loops. */
+  receivedOther(): void {
+    for (const loop of this.#inTransit.values()) {
+      loop.others++
     }
   }
 
@@ -111,6 +116,8 @@ export class Loops {
       return undefined
     }
 
+    // The suspect has lost too many. We avoid it now, so its losses must not count against the
+    // ends.
     this.#finished = finished.filter(({ middle }) => middle !== suspect)
     return suspect
   }

@@ -2,6 +2,11 @@
 // traffic pattern does not depend on its messages. A cell carries a message, a loop or cover
 // traffic. It sends real messages only when it has a working route and the network has reached its
 // minimum size.
+//
+// A *cell* is a packet of fixed size, and a *tick* is the unit of time. A cell passes through three
+// peers, called *hops*. The user keeps its entry hop and its delivery hop, the *ends* of its route,
+// and picks a new middle hop for each cell. A *loop* is a cell that the user sends to itself to
+// test the route.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -19,53 +24,10 @@ import {
   TICK_ENTRIES_MIN,
   TICK_USERS_MIN,
 } from '../limits.ts'
-import { type ChoicePorts, type End, HopChoice } from './hop-choice.ts'
+import { type End, HopChoice } from './hop-choice.ts'
 import { Loops } from './loops.ts'
 import { DeliverySchedule, type Outgoing, PrivateOutbox } from './outbox.ts'
-
-export interface SenderPorts extends ChoicePorts {
-  readonly tickMs: number
-  /** Returns the listed hops that can be used in this tick. */
-  hops(tick: number): readonly Hop[]
-  /** Returns a hash of those hops and their keys. */
-  listDigest(tick: number): Uint8Array
-  /**
-   * Returns false if our own connection is down, in which case we do not blame the hop for being
-   * silent.
-   */
-  isOnline(hop: PeerId): boolean
-}
-
-export type SenderInput<Item> =
-  /** `remove` means that the item was acknowledged, or that the application gave up on it. */
-  | { readonly kind: 'add' | 'remove'; readonly item: Item }
-  | (EntryStatus & { readonly from: PeerId })
-  /**
-   * A cell arrived from the delivery hop. If `content` is a number, the cell is our loop from that
-   * tick.
-   */
-  | {
-      readonly kind: 'cell'
-      readonly from: PeerId
-      readonly content: 'cover' | 'envelope' | number
-    }
-  | { readonly kind: 'gone'; readonly hop: PeerId }
-  | { readonly kind: 'wake' }
-
-export interface CellOrder<Item> {
-  readonly kind: 'cell'
-  readonly tick: number
-  readonly sendAtMs: number
-  readonly entry: PeerId
-  readonly middle: PeerId
-  readonly delivery: PeerId
-  readonly load: 'cover' | 'loop' | { readonly item: Item; readonly way: 'user' | 'mailbox' }
-}
-
-export type SenderEffect<Item> =
-  | CellOrder<Item>
-  | { readonly kind: 'hello'; readonly to: PeerId; readonly end: End }
-  | { readonly kind: 'expired'; readonly item: Item }
+import type { CellOrder, SenderEffect, SenderInput, SenderPorts } from './types.ts'
 
 interface ChosenHop {
   readonly hop: Hop
@@ -102,7 +64,7 @@ export class SenderMachine<Item extends Outgoing>
    * The last tick in which we replaced the entry hop, but not the delivery hop, because of lost
    * loops.
    */
-  #triedEntryTick = Number.NEGATIVE_INFINITY
+  #triedEntryTick: number | undefined
   #tick = 0
 
   constructor(ports: SenderPorts) {
@@ -136,8 +98,14 @@ export class SenderMachine<Item extends Outgoing>
         return []
 
       case 'cell':
-        if (this.#noteActivity('delivery', input.from) && input.content !== 'cover') {
-          this.#loops.received(input.content === 'envelope' ? undefined : input.content)
+        if (this.#noteActivity('delivery', input.from) && input.content === 'envelope') {
+          this.#loops.receivedOther()
+        }
+        return []
+
+      case 'loop':
+        if (this.#noteActivity('delivery', input.from)) {
+          this.#loops.returned(input.sentTick)
         }
         return []
 
@@ -156,7 +124,7 @@ export class SenderMachine<Item extends Outgoing>
           .map((item) => ({ kind: 'expired', item }) as const)
         const tick = Math.floor(nowMs / this.#ports.tickMs)
 
-        return tick > this.#tick ? [...expired, ...this.#begin(tick, nowMs)] : expired
+        return tick > this.#tick ? [...expired, ...this.#beginTick(tick, nowMs)] : expired
       }
     }
   }
@@ -173,12 +141,14 @@ export class SenderMachine<Item extends Outgoing>
   }
 
   /** Starts a tick: reviews the route, greets both of its ends, and sends one cell. */
-  #begin(tick: number, nowMs: number): SenderEffect<Item>[] {
+  #beginTick(tick: number, nowMs: number): SenderEffect<Item>[] {
     this.#tick = tick
     const hops = this.#ports.hops(tick)
-    this.choice.see(hops, tick)
+    this.choice.update(hops, tick)
     this.#evaluateLoops()
 
+    // The network is large enough, but our entry hop cannot serve us. We leave it at a random
+    // moment, so that its users do not all move at once.
     const isEntryUseless =
       this.#status !== undefined &&
       takeCensus(hops).isEnough &&
@@ -203,7 +173,7 @@ export class SenderMachine<Item extends Outgoing>
       this.#canMix(hops) &&
       this.#hasCommonList()
 
-    const cell = this.#cell(tick, hops, nowMs)
+    const cell = this.#planCell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
   }
 
@@ -219,8 +189,9 @@ export class SenderMachine<Item extends Outgoing>
 
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
     // second time, so that a hostile delivery hop cannot make its user try every entry hop in turn.
-    const isBoth = this.#tick - this.#triedEntryTick < AVOID_TICKS.lossy
-    this.#triedEntryTick = isBoth ? Number.NEGATIVE_INFINITY : this.#tick
+    const triedTick = this.#triedEntryTick
+    const isBoth = triedTick !== undefined && this.#tick - triedTick < AVOID_TICKS.lossy
+    this.#triedEntryTick = isBoth ? undefined : this.#tick
     this.#leave('entry', 'lossy')
 
     if (isBoth) {
@@ -247,6 +218,7 @@ export class SenderMachine<Item extends Outgoing>
       }
     }
 
+    // Hops are ranked only once their layer is large enough, so now there is a real choice.
     if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
       this.#leave(end, 'provisional')
     }
@@ -263,6 +235,7 @@ export class SenderMachine<Item extends Outgoing>
     return this.hopAt(end)
   }
 
+  /** Gives up the hop at this end, and has the messages that it may have lost sent again. */
   #leave(end: End, why: keyof typeof AVOID_TICKS | 'provisional'): void {
     const chosen = this.#chosen[end]
     if (chosen === undefined) {
@@ -281,6 +254,7 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     if (why === 'lossy') {
+      // Any cell that we have ever sent through this hop may have been lost.
       return this.#outbox.lostSince(0)
     }
 
@@ -301,7 +275,7 @@ export class SenderMachine<Item extends Outgoing>
       (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
     const middlesNeeded = Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)
 
-    return hasEnoughTraffic && this.#reached(hops).length >= middlesNeeded
+    return hasEnoughTraffic && this.#reachableMiddles(hops).length >= middlesNeeded
   }
 
   /**
@@ -314,7 +288,7 @@ export class SenderMachine<Item extends Outgoing>
   }
 
   /** Returns the listed middle hops that the entry hop reports as reachable. */
-  #reached(hops: readonly Hop[]): PeerId[] {
+  #reachableMiddles(hops: readonly Hop[]): PeerId[] {
     return idsIn(hops, 'middle').filter((id) => this.#status?.middles.includes(id))
   }
 
@@ -322,20 +296,21 @@ export class SenderMachine<Item extends Outgoing>
    * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least
    * two others remain, so that an entry hop cannot dictate the route by dropping cells.
    */
-  #middles(hops: readonly Hop[]): PeerId[] {
+  #usableMiddles(hops: readonly Hop[]): PeerId[] {
     if (!this.isReady) {
       return idsIn(hops, 'middle')
     }
 
-    const reached = this.#reached(hops)
+    const reached = this.#reachableMiddles(hops)
     const good = reached.filter((id) => !this.choice.isAvoided(id))
     return good.length >= MIDDLES_MIN ? good : reached
   }
 
-  #cell(tick: number, hops: readonly Hop[], nowMs: number): CellOrder<Item> | undefined {
+  /** Chooses the route, the content and the moment of this tick's cell, if we can send one. */
+  #planCell(tick: number, hops: readonly Hop[], nowMs: number): CellOrder<Item> | undefined {
     const { random, tickMs } = this.#ports
     const entry = this.hopAt('entry')
-    const middles = this.#middles(hops)
+    const middles = this.#usableMiddles(hops)
     const deliveries = idsIn(hops, 'delivery')
     const isLate = nowMs > (tick + SEND_UNTIL) * tickMs
     if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) {
@@ -354,6 +329,7 @@ export class SenderMachine<Item extends Outgoing>
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
     this.#schedule.take(delivery)
 
+    // A cell without a message becomes a loop if it happens to go to our own delivery hop.
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
     if (isLoop) {
       this.#loops.sent(tick, middle)

@@ -1,4 +1,8 @@
 // Decides what each cell carries and which delivery hop it goes to.
+//
+// A user sends one *cell*, a packet of fixed size, in each *tick*. The *delivery hop* is the last
+// peer on a cell's route. It hands a message to the recipient, or puts it into the recipient's
+// mailbox.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'
@@ -64,6 +68,7 @@ export interface Outgoing {
   delivery(): PeerId
 }
 
+/** One transmission of an item. `way` says whether it goes to the recipient or to its mailbox. */
 export interface Attempt<Item> {
   readonly item: Item
   readonly way: 'user' | 'mailbox'
@@ -110,7 +115,7 @@ export class PrivateOutbox<Item extends Outgoing> {
   /** Marks the cells sent in or after this tick as lost, so that their items are sent again. */
   lostSince(tick: number): void {
     for (const progress of this.#items.values()) {
-      if ((progress.last?.tick ?? -1) >= tick) {
+      if (progress.last !== undefined && progress.last.tick >= tick) {
         progress.last = undefined
       }
     }
@@ -135,9 +140,11 @@ export class PrivateOutbox<Item extends Outgoing> {
         progress.mailTick ??= tick + RETRY_TICKS
       }
 
-      const isMail =
-        item.kind === 'message' && tick >= (progress.mailTick ?? Number.POSITIVE_INFINITY)
+      const isMailDue = progress.mailTick !== undefined && tick >= progress.mailTick
+      const isMail = item.kind === 'message' && isMailDue
       const way = isMail ? 'mailbox' : 'user'
+
+      // We wait before we repeat an attempt, but try a new way or a new hop at once.
       const isRepeat = last?.way === way && (isMail || last.delivery === hop)
       if (isRepeat && tick < last.tick + RETRY_TICKS) {
         continue

@@ -16,12 +16,9 @@ import {
   SEND_TICKS,
   WARM_UP_TICKS,
 } from '../../../protocol/private/limits.ts'
-import {
-  type CellOrder,
-  type SenderInput,
-  SenderMachine,
-} from '../../../protocol/private/sender/machine.ts'
+import { SenderMachine } from '../../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../../protocol/private/sender/outbox.ts'
+import type { CellOrder, SenderInput } from '../../../protocol/private/sender/types.ts'
 import { Random } from '../../sim/random.ts'
 
 export const TICK_MS = 5_000
@@ -385,11 +382,11 @@ export class SimNetwork {
       return this.#dispatchToHop(hop, { kind: 'cell', from, cell: frame })
     }
 
-    this.#dispatch(user, {
-      kind: 'cell',
-      from,
-      content: cell === undefined ? 'cover' : cell.load === 'loop' ? cell.tick : 'envelope',
-    })
+    if (cell?.load === 'loop') {
+      this.#dispatch(user, { kind: 'loop', from, sentTick: cell.tick })
+    } else {
+      this.#dispatch(user, { kind: 'cell', from, content: cell ? 'envelope' : 'cover' })
+    }
 
     if (cell !== undefined) {
       this.#receive(user, cell, delivery)

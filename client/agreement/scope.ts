@@ -1,0 +1,67 @@
+// What differs between the agreement of a room and the agreement of a whole network: where the
+// members meet, and which decisions the client applies by itself.
+
+import type { Ledger } from '../../protocol/agreement/ledger.ts'
+import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
+import { configure } from '../connections/index.ts'
+import { type ApplicationRoom, type Endpoint, type FeatureHost, meet } from '../core/index.ts'
+import { getEdges } from '../core/internals.ts'
+import type { Decision } from './api.ts'
+import { isPeerList } from './proposals.ts'
+
+/** The room in which the members meet. */
+export interface Scope {
+  readonly name: string
+  /** A tag derived from the room's password. Empty if the room has no password. */
+  readonly tag: string
+  endpoints(): readonly Endpoint[]
+  /**
+   * Throws if this user has read-only access. A network's agreement needs no such check, because
+   * the edge never makes a read-only user a member.
+   */
+  requireSend?(): void
+  /**
+   * Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts
+   * the new list of supernodes.
+   */
+  enforce(decision: Decision, ledger: Ledger): void
+  /** Called when the agreement has closed. */
+  release?(): void
+}
+
+export function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
+  return {
+    name: access.name,
+    endpoints: () => access.members,
+    requireSend: access.requireSend,
+    enforce({ key }, ledger) {
+      // A ban names either a peer id or a user id.
+      if (key.startsWith('ban/')) {
+        access.exclude(
+          (peer) => ledger.isBanned(peer.id) || ledger.isBanned(peer.access?.userId ?? peer.id),
+        )
+      }
+    },
+  }
+}
+
+export function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
+  getEdges(host).forgetRefusal()
+
+  // Joining needs no timeout of its own, because `openAgreement` has one.
+  const room = meet(host, NETWORK_ROOM)
+  return {
+    name: NETWORK_ROOM,
+    endpoints: () => room.members,
+    enforce({ key, value }) {
+      // The list is validated, because a modified client may have proposed an invalid one. With a
+      // valid list, `configure` can fail only if its code cannot be loaded.
+      if (key === 'supernodes') {
+        configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
+          host.report.failure('applying the supernodes'),
+        )
+      }
+    },
+    release: () => room.leave(),
+  }
+}
