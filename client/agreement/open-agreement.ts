@@ -59,7 +59,7 @@ import type { Scope } from './scope.ts'
  * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
  * its own.
  */
-interface Claimant {
+export interface Claimant {
   /** The agreement needs the feature's approval of this proposal. */
   asked(proposal: Proposal): void
   decided(decision: Decision): void

@@ -182,7 +182,7 @@ export class Peers {
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
 
     return {
-      // Only a direct link records when it last received something.
+      // `receivedAtMs` is undefined unless a direct connection is open.
       isRelayed: link?.receivedAtMs === undefined,
       roundTripMs: link?.roundTripMs ?? 0,
       kbps,

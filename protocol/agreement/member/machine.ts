@@ -73,8 +73,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #checkpointEnd = 0
   readonly #catchUp = new CatchUp()
-  /** When we last sent a catch-up response to each peer. */
-  readonly #caughtUpAtMs = new Map<string, number>()
   /**
    * True after the first timeout for the current decision. From then on, members exchange their
    * status directly.
