@@ -83,21 +83,7 @@ export function useHandle<
 ): [Opened | undefined, OpeningStatus<Opened> & Partial<Details>] {
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
-
-  const identifyingValues = IDENTIFYING_OPTIONS.map(
-    (option) => (options as object as UntypedOptions)?.[option],
-  )
-  const key = JSON.stringify([attempt, name, identifyingValues])
-
-  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
-  const request = useMemo(() => ({ parent, name, options }), [parent, key])
-
-  // Callbacks are updated per request, so that a client that is still closing never gets the next
-  // user's token.
-  useEffect(() => {
-    request.options = options
-  })
-
+  const request = useRequest(parent, name, options, attempt)
   const [result, setResult] = useState<OpenResult<Opened>>()
 
   useEffect(() => {
@@ -158,6 +144,30 @@ export function useHandle<
 
   const isUnusable = status.state === 'closed' && !kind.isReadableWhenClosed
   return [isUnusable ? undefined : opened, status]
+}
+
+/** Returns the same object until the parent, the name, an identifying option or `attempt` changes. */
+function useRequest<Parent, Name, Options>(
+  parent: Parent,
+  name: Name,
+  options: Options | undefined,
+  attempt: number,
+) {
+  const identifyingValues = IDENTIFYING_OPTIONS.map(
+    (option) => (options as object as UntypedOptions)?.[option],
+  )
+  const key = JSON.stringify([attempt, name, identifyingValues])
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
+  const request = useMemo(() => ({ parent, name, options }), [parent, key])
+
+  // Callbacks are updated per request, so that a client that is still closing never gets the next
+  // user's token.
+  useEffect(() => {
+    request.options = options
+  })
+
+  return request
 }
 
 interface OpenRequest<Parent, Name, Options> {
