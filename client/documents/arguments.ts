@@ -34,7 +34,10 @@ export function parseTarget(document: unknown): DocumentTarget {
   return { room }
 }
 
-/** The options of `openDocument()`, with their defaults. */
+/**
+ * The options of `openDocument()`, with their defaults. The option `version` is called `schema`
+ * from here on, because the list of members has versions too.
+ */
 export type DocumentSettings = ReturnType<typeof checkSettings>
 
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
@@ -50,12 +53,13 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
   ]
   checkOptions('openDocument', options, known)
 
-  const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
+  const { password, doc = new Y.Doc(), initial, version = 0, listed = true } = options
 
   // Reject `password: undefined`, which would silently open a private document instead of the
   // shared one.
   const isPassword = typeof password === 'string' && password !== ''
-  if ('password' in options && (!isPassword || url !== undefined)) {
+  const isPasswordUsable = isPassword && url === undefined
+  if ('password' in options && !isPasswordUsable) {
     throw new TypeError(
       'openDocument: password must be a non-empty string, and cannot be combined with a URL',
     )
@@ -69,7 +73,7 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
     throw new TypeError('openDocument: initial must be a function')
   }
 
-  if (!Number.isInteger(schema) || schema < 0 || schema > VERSION_MAX) {
+  if (!Number.isInteger(version) || version < 0 || version > VERSION_MAX) {
     throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
   }
 
@@ -82,5 +86,5 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
   }
 
   // A URL names an existing document, which needs no initial content.
-  return { options, password, doc, initial: url ? undefined : initial, schema, listed }
+  return { options, password, doc, initial: url ? undefined : initial, schema: version, listed }
 }

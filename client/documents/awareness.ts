@@ -39,6 +39,9 @@ class AwarenessAdapter {
   /** The peers that have an editor's state, with its text. */
   readonly #shown = new Map<string, { readonly clientId: number; readonly text: unknown }>()
   #nextClientId = FIRST_CLIENT_ID
+  /**
+   * Our editor's state as the presence last had it, which keeps the two from echoing each other.
+   */
   #ownText: unknown
 
   constructor(document: SharedDocument) {
@@ -121,6 +124,7 @@ class AwarenessAdapter {
     }
   }
 
+  /** Emits the two events with which `Awareness` itself reports a change. */
   #emit(change: Change, clientId: number): void {
     const changes = { added: [], updated: [], removed: [], [change]: [clientId] }
     this.awareness.emit('change', [changes, this])
@@ -133,6 +137,10 @@ function toKey({ id, connectionId }: Peer<Fields>): string {
 }
 
 function parseState(text: unknown): EditorState | undefined {
-  const state: unknown = typeof text === 'string' && unlessThrown(() => JSON.parse(text))
+  if (typeof text !== 'string') {
+    return undefined
+  }
+
+  const state: unknown = unlessThrown(() => JSON.parse(text))
   return typeof state === 'object' && state !== null ? (state as EditorState) : undefined
 }

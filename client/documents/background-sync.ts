@@ -1,5 +1,8 @@
 // Starts the rounds of the background sync when protocol/documents/background-sync.ts asks for
 // them. The code of a round (closed-documents.ts) is loaded on demand.
+//
+// A *round* uploads the unsent edits of closed documents, and updates this device's copies. The
+// *catalogue* is the private document that lists all of the user's other documents.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -34,7 +37,7 @@ class BackgroundSync {
     const { host } = documents
     this.#documents = documents
 
-    documents.noteListeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
+    documents.notes.listeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
     documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
     getEdges(host).on('online', (isOnline, hadFailed) => {
       if (isOnline && hadFailed) {
@@ -48,6 +51,9 @@ class BackgroundSync {
     })
   }
 
+  /**
+   * Passes an input to the schedule, starts the round that it asks for, and sets the next timer.
+   */
   dispatch(input: BackgroundInput): void {
     if (this.#documents.host.signal.aborted) {
       return

@@ -1,5 +1,8 @@
 // The calls of `waypost/documents`, which index.ts documents and loads on demand. Unlike index.ts,
 // this file needs the core.
+//
+// A document's *access* is its id together with the keys that open it. The *catalogue* is the
+// private document that lists all of the user's other documents.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -24,6 +27,7 @@ import {
   missingFeatureError,
 } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
+import type { DocumentAccess } from './access-types.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -33,14 +37,13 @@ import type {
 } from './api.ts'
 import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
-import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
 import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
-import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
+import { FOLDERS, SUCCESSOR } from './storage-keys.ts'
 
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
@@ -90,6 +93,10 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
   return openDocument(waypost, { room: name }, withPassword)
 }
 
+/**
+ * Derives the id and the keys of the document that the application has named: a room's document,
+ * one with a password, one named by its URL, or else one of the user's own.
+ */
 async function findAccess(
   host: FeatureHost,
   { name = '', url, room }: DocumentTarget,
@@ -98,6 +105,8 @@ async function findAccess(
   const documents = OpenDocuments.of(host)
   await documents.erased
 
+  // A password yields a seed for the keys. A plain URL has no secret, but this device may have
+  // stored the seed when it opened that document by its password.
   let seed: Uint8Array | undefined
   if (password !== undefined) {
     seed = await derivePasswordSeed(host, room === undefined ? name : { room }, password)
@@ -120,7 +129,8 @@ async function findAccess(
     return { access: await urlAccess(host, url), origin }
   }
 
-  // A name would create its document again, so we ask the edge whether it has been undeleted.
+  // Opening a name normally creates its document. If this device has erased it after a deletion, we
+  // leave `creation` out, so that the edge has to say whether it has been undeleted.
   const { creation, ...access } = await ownAccess(documents, name)
   const id = toBase64url(access.id)
   const deletionMark = await host.storage.get(FOLDERS.deleted + id)
@@ -134,6 +144,9 @@ async function findAccess(
 /** A name leads to this identity's document, unless it has inherited one under that name. */
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
+
+  // Only an identity that has replaced another can have inherited names. We know that from the
+  // former keys, from the user directory, or from a mark that the catalogue has left.
   const hasPredecessor =
     getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [own, isSuccessor] = await Promise.all([

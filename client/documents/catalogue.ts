@@ -4,6 +4,9 @@
 // devices. It has an item for each document that the identity has opened. A document that someone
 // else has shared is listed from its share (shares.ts) until it is first opened. It is never
 // downloaded before that, so other users cannot use up this device's storage or bandwidth.
+//
+// Opening a document only stores a *note* on the device (catalogue-notes.ts). The notes are merged
+// into the catalogue whenever it is read.
 
 import * as Y from 'yjs'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -12,17 +15,22 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HISTORY_DAYS } from '../../protocol/documents/background-sync.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { wallClockMs } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
 import type { ListedDocument, ListListener } from './api.ts'
-import { FOLDERS } from './device-log.ts'
+import type { CatalogueNote } from './catalogue-notes.ts'
 import { privateAccess } from './document-access.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import { inherit, isOwn } from './inheritance.ts'
-import type { DocumentAccess } from './membership.ts'
-import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
+import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { Replica } from './replica.ts'
+import { runSync } from './run-sync.ts'
 import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
+import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
+
+/** Pass this as the time to wait for the edge, in order to read only this device's copy. */
+export const LOCAL_COPY_ONLY = 0
 
 export interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
@@ -84,7 +92,7 @@ export async function listedName(
  * this device's copy is checked first.
  */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
-  const { items } = await readCatalogue(documents, 0)
+  const { items } = await readCatalogue(documents, LOCAL_COPY_ONLY)
   const item = items.get(id)
   if (item !== undefined && !item.isUnlisted) {
     throw new WaypostError('not-found', 'this document is not a pending share', {
@@ -109,7 +117,7 @@ export async function watchCatalogue(
 
   const updates = new SerialQueue()
   let isQueued = false
-  let reported = ''
+  let lastReported = ''
   let list: ListedDocument[] = []
 
   const update = async () => {
@@ -129,14 +137,15 @@ export async function watchCatalogue(
       })
     }
 
-    const before = reported
-    reported = JSON.stringify([list, error?.code])
+    const before = lastReported
+    lastReported = JSON.stringify([list, error?.code])
 
-    if (reported !== before && !signal.aborted) {
+    if (lastReported !== before && !signal.aborted) {
       listener(list, error)
     }
   }
 
+  // Changes that arrive while an update is waiting share that update.
   const changed = () => {
     if (!isQueued) {
       updates.run(update).catch(reportUncaught)
@@ -148,14 +157,14 @@ export async function watchCatalogue(
   catalogue.inbox.onChange = changed
   document.doc.on('update', changed)
   document.on('status', changed)
-  documents.noteListeners.add(changed)
+  documents.notes.listeners.add(changed)
   changed()
 
   if (!signal.aborted) {
     await new Promise((resolve) => signal.addEventListener('abort', resolve))
   }
 
-  documents.noteListeners.delete(changed)
+  documents.notes.listeners.delete(changed)
   await document.close()
 }
 
@@ -189,10 +198,7 @@ function toListed(id: string, item: Partial<CatalogueItem>): ListedDocument {
   return room === undefined ? listed : { ...listed, room }
 }
 
-/**
- * Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. With 0, it reads only
- * this device's copy.
- */
+/** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
 export async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,
@@ -201,7 +207,7 @@ export async function readCatalogue(
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
 
-  if (!documents.host.self.isPersistent || timeoutMs === 0) {
+  if (!documents.host.self.isPersistent || timeoutMs === LOCAL_COPY_ONLY) {
     return catalogue.read().finally(() => replica.close())
   }
 
@@ -214,7 +220,7 @@ class Catalogue {
   readonly inbox: ShareInbox
   readonly #documents: OpenDocuments
   /** The shares whose deletion we have requested. */
-  readonly #deleted = new Set<string>()
+  readonly #deletedShares = new Set<string>()
 
   static async load(documents: OpenDocuments): Promise<Catalogue> {
     const access = await privateAccess(documents.host, 'catalogue')
@@ -251,7 +257,7 @@ class Catalogue {
         .slice(-HISTORY_DAYS)
       const item = { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days }
 
-      // Each attempt to open a deleted document reports the deletion again.
+      // Each attempt to open a deleted document reports the deletion again. We keep the first date.
       const deletedAtMs = before?.isDeleted ? before.deletedAtMs : undefined
       items.set(id, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
@@ -263,6 +269,9 @@ class Catalogue {
     }
   }
 
+  /**
+   * Returns what the catalogue lists now. `document` is its connection to the edge, if it has one.
+   */
   async read(document?: SyncedDocument): Promise<CatalogueContents> {
     const { doc } = this.replica
 
@@ -270,7 +279,7 @@ class Catalogue {
       await inherit(this.#documents, this.replica)
     }
 
-    const shares = await this.inbox.read(document?.synced ?? false)
+    const shares = await this.inbox.read({ isSynced: document?.synced ?? false })
     const all = [...doc.getMap<CatalogueItem>('documents')]
 
     // A copy stays listed and synced, whatever another device reports, until this device has
@@ -282,14 +291,14 @@ class Catalogue {
       }
     }
 
-    const items = new Map(
-      all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
-    )
+    const isListed = (id: string, item: CatalogueItem) =>
+      item.isDeleted ? !deleted.has(id) : !item.isRemoved
+    const items = new Map(all.filter(([id, item]) => isListed(id, item)))
     const ownNames = new Map(
       all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
     )
     const deletedItems = all.filter(([id]) => deleted.has(id))
-    const unopened = this.#sortShares(shares, items, new Map(deletedItems), document)
+    const unopened = this.#processShares(shares, items, new Map(deletedItems), document)
 
     for (const [id, item] of items) {
       items.set(id, { ...this.#origins.get(id), ...item })
@@ -325,12 +334,15 @@ class Catalogue {
     return this.replica.doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
   }
 
-  /** Returns the shares of unopened documents, by id. The other shares have served their purpose. */
-  #sortShares(
+  /**
+   * Returns the shares of unopened documents, by id. The other shares are copied into the catalogue
+   * if it lacks their details, and are deleted after that.
+   */
+  #processShares(
     shares: readonly ReceivedShare[],
     items: ReadonlyMap<string, CatalogueItem>,
     deletedItems: ReadonlyMap<string, CatalogueItem>,
-    document: SyncedDocument | undefined,
+    catalogue: SyncedDocument | undefined,
   ): Map<string, ReceivedShare> {
     const { host } = this.#documents
     const unopened = new Map<string, ReceivedShare>()
@@ -346,6 +358,7 @@ class Catalogue {
         continue
       }
 
+      // The document has been opened, but only its share knows its name and who has shared it.
       if (item !== undefined && item.name === undefined && !this.#origins.has(id)) {
         this.#origins.set(id, origin)
         continue
@@ -353,9 +366,9 @@ class Catalogue {
 
       // We delete a share only when the edge has the catalogue entry that replaces it. If that
       // fails, the next sync tries again.
-      const isCatalogueSaved = document?.synced && document.saved === 'edge'
-      if (isCatalogueSaved && !this.#deleted.has(id + atMs)) {
-        this.#deleted.add(id + atMs)
+      const isCatalogueSaved = catalogue?.synced && catalogue.saved === 'edge'
+      if (isCatalogueSaved && !this.#deletedShares.has(id + atMs)) {
+        this.#deletedShares.add(id + atMs)
         deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
       }
     }
@@ -383,41 +396,4 @@ class Catalogue {
 
 function isRecentlyDeleted({ deletedAtMs = 0, isRemoved }: CatalogueItem): boolean {
   return !isRemoved && wallClockMs() < deletedAtMs + UNDELETE_PERIOD_MS
-}
-
-/**
- * Keeps a replica connected until it is fully synced or cannot sync. Calls `finish`, and then
- * closes the replica. With `finishesDownload`, the timeout is renewed while content keeps arriving,
- * since the next attempt would have to download the checkpoint from its beginning.
- */
-export async function runSync<Result>(
-  documents: OpenDocuments,
-  access: DocumentAccess,
-  replica: Replica,
-  { timeoutMs, finishesDownload = false }: { timeoutMs: number; finishesDownload?: boolean },
-  finish: (document?: SyncedDocument) => Promise<Result>,
-): Promise<Result> {
-  let document: SyncedDocument | undefined
-  try {
-    const opened = await documents.connect(access, replica, { timeoutMs })
-    document = opened
-
-    const isDone = () =>
-      opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
-
-    do {
-      const { progress } = replica.log
-      await opened.until('sync', isDone, { timeoutMs }).catch((error) => {
-        const isDownloading = !opened.synced && replica.log.progress > progress
-        if (!finishesDownload || !isDownloading) {
-          throw error
-        }
-      })
-    } while (!isDone())
-  } catch (error) {
-    // The next background sync tries again.
-    documents.host.report.failure('syncing in the background')(error)
-  }
-
-  return finish(document).finally(() => document?.close())
 }

@@ -1,5 +1,6 @@
 // Runs the rounds of the background sync. A round uploads the unsent edits of closed documents, and
-// keeps this device's copies up to date. protocol/documents/background-sync.ts chooses the documents.
+// keeps this device's copies up to date. protocol/documents/background-sync.ts chooses the
+// documents from the *catalogue*, which is the user's own list of them.
 
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -9,13 +10,14 @@ import {
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
-import { type CatalogueContents, type CatalogueItem, readCatalogue, runSync } from './catalogue.ts'
-import { FOLDERS } from './device-log.ts'
+import type { DocumentAccess } from './access-types.ts'
+import { type CatalogueContents, type CatalogueItem, readCatalogue } from './catalogue.ts'
 import { sharedAccess, urlAccess } from './document-access.ts'
 import { parseId } from './document-url.ts'
-import type { DocumentAccess } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { roomAccess } from './room-document.ts'
+import { runSync } from './run-sync.ts'
+import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 const SYNC_TIMEOUT_MS = 60_000
@@ -105,6 +107,7 @@ async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefi
   return new Set(unattended.map(([key]) => key.split('/')[1]))
 }
 
+/** Collects what `planRound` needs to know about each document that it may choose. */
 async function describeClosed(
   documents: OpenDocuments,
   items: CatalogueContents['items'],
@@ -131,11 +134,11 @@ async function describeClosed(
 /** Resolves to undefined if this device has no key, and the user may no longer get one. */
 async function listedAccess(
   documents: OpenDocuments,
-  name: string,
+  documentId: string,
   { seed, room }: Partial<CatalogueItem> = {},
 ): Promise<DocumentAccess | undefined> {
   const { host } = documents
-  const id = parseId(name)
+  const id = parseId(documentId)
 
   if (room === undefined) {
     return seed ? sharedAccess(host, seed) : urlAccess(host, { id })
@@ -153,13 +156,15 @@ async function listedAccess(
 /** Unless the result is `done`, the document is worth another attempt soon. */
 async function syncDocument(
   documents: OpenDocuments,
-  name: string,
+  id: string,
   item?: CatalogueItem,
 ): Promise<'done' | 'failed' | 'storage-failed'> {
-  const access = await listedAccess(documents, name, item)
+  const access = await listedAccess(documents, id, item)
+
+  // The user may no longer open it. That counts as a check, so that the next rounds skip it.
   if (access === undefined) {
     const date = encodeCbor([wallClockMs()], 'date')
-    await documents.host.storage.commit(new Map([[FOLDERS.checked + name, date]]))
+    await documents.host.storage.commit(new Map([[FOLDERS.checked + id, date]]))
     return 'done'
   }
 
@@ -180,7 +185,9 @@ async function syncDocument(
     return 'done'
   }
 
-  if (problem === undefined || problem === 'quota' || replica.log.refusal?.isPermanent === false) {
+  const hasNoAnswer = problem === undefined
+  const isTemporary = problem === 'quota' || replica.log.refusal?.isPermanent === false
+  if (hasNoAnswer || isTemporary) {
     return 'failed'
   }
 

@@ -1,5 +1,8 @@
 // Tracks which insertions and deletions a set of Yjs updates contains. This is how a device finds
 // out that the log has one of its pending edits, whoever has appended it.
+//
+// Yjs names each piece of content by the id of the client that inserted it, and by a *clock*, which
+// counts that client's insertions. A set of updates is therefore a set of clock ranges.
 
 import * as Y from 'yjs'
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
@@ -68,6 +71,7 @@ export class Coverage {
     return this
   }
 
+  /** Returns true if this has every insertion and deletion that `other` has. */
   contains(other: Coverage): boolean {
     return [...other.#ranges].every(([key, ranges]) => {
       const own = this.#ranges.get(key) ?? []

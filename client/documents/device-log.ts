@@ -7,6 +7,9 @@
 //
 // Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
 // has written other rows with the same content.
+//
+// A *checkpoint* is a snapshot that replaces the beginning of the log. A *seq* numbers the entries,
+// and the *digest* is a running hash of them. The *roster* is the signed list of members.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -14,13 +17,18 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import {
+  IN_NEXT_ENTRY,
+  NOT_SHARED,
+  type WaitingEdit,
+} from '../../protocol/documents/waiting-edit.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
 import type { Entry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
+import { FOLDERS } from './storage-keys.ts'
 import { harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {
@@ -28,7 +36,7 @@ export interface LogRow extends LogPosition {
   readonly previous: Uint8Array | undefined
   /** The entry that this row came from. */
   readonly source: Pick<LogEntry, 'hash' | 'signer' | 'schema'>
-  /** The Yjs update. Empty if the entry is void or would damage a Y.Doc. */
+  /** The Yjs update. Empty if a removal has invalidated the entry, or it would damage a Y.Doc. */
   readonly update: Uint8Array
 }
 
@@ -66,45 +74,6 @@ const MERGE_AT_ROWS = 256
 
 export const TAB_ID_BYTES = 9
 
-/** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
-export const FOLDERS = {
-  roster: 'roster/',
-  /** The hash of the newest roster entry that the edge has confirmed. */
-  confirmed: 'confirmed/',
-  /** This client's last known role, for a page that cannot yet derive it from the roster. */
-  role: 'role/',
-  /** The id of a document. This prefix is followed by a hash of how it was opened. */
-  shortcut: 'shortcut/',
-  log: 'log/',
-  pending: 'pending/',
-  /**
-   * The seed of a password-protected document, so that its URL alone can open it on this device.
-   */
-  seed: 'seed/',
-  /** The id and the key of a room's document. This prefix is followed by the room's name. */
-  roomKey: 'roomKey/',
-  /** At the application's server, how many of a room's documents have been deleted for good. */
-  successor: 'roomSuccessor/',
-  /**
-   * Notes waiting to be merged into the catalogue, one for each day on which the document was
-   * opened.
-   */
-  opened: 'opened/',
-  /** The date on which the edge last answered this device about the document. */
-  checked: 'checked/',
-  /** Marks a deleted document, so that opening its name does not create it again. */
-  deleted: 'deleted/',
-} as const
-
-/**
- * This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced
- * another.
- */
-export const SUCCESSOR = 'successor/'
-
-/** The value of a row that matters only because it exists. */
-export const MARK = Uint8Array.of(1)
-
 export class DeviceLog {
   /** The checkpoint if there is one, then the entries after it. */
   rows: LogRow[] = []
@@ -117,11 +86,13 @@ export class DeviceLog {
   onOmission: (bytes: number) => void = () => {}
   #options: DeviceLogOptions
   #role: Role | undefined
-  readonly #changes = new Map<string, Uint8Array | undefined>()
+  /** The writes for the next commit. An undefined value deletes its key. */
+  readonly #unstoredChanges = new Map<string, Uint8Array | undefined>()
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
   #coverage: Coverage | undefined
   readonly #commits = new SerialQueue()
-  #added = 0
+  /** How many pending updates this tab has added. It numbers their keys. */
+  #addedCount = 0
   #isFrozen = false
 
   constructor(options: DeviceLogOptions) {
@@ -135,7 +106,8 @@ export class DeviceLog {
   /** The seq of the checkpoint, or 0. */
   get base(): number {
     const [first] = this.rows
-    return first === undefined || first.previous ? 0 : first.seq
+    const startsWithCheckpoint = first !== undefined && !first.previous
+    return startsWithCheckpoint ? first.seq : 0
   }
 
   get role(): Role | undefined {
@@ -154,8 +126,9 @@ export class DeviceLog {
     return this.#isFrozen
   }
 
+  /** True if every change has been committed. */
   get isStored(): boolean {
-    return this.#changes.size === 0
+    return this.#unstoredChanges.size === 0
   }
 
   /**
@@ -175,11 +148,13 @@ export class DeviceLog {
     return this.#coverage
   }
 
+  // ---- loading, and small records ---------------------------------------------------------------
+
   /** Loads the roster entries and all updates stored on this device. */
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage, name } = this.#options
     const list = async (folder: string) =>
-      this.#ignores(folder) ? [] : storage.list(`${folder}${name}/`)
+      this.#isMemoryOnly(folder) ? [] : storage.list(`${folder}${name}/`)
 
     // Read the pending rows first, because another tab may move their content to the log between
     // our two reads.
@@ -200,10 +175,10 @@ export class DeviceLog {
     const strays = rows.filter((row) => !chain.has(row))
 
     for (const entry of pending) {
-      this.#restore(entry)
+      this.#restorePending(entry)
     }
 
-    this.#release(strays)
+    this.#deleteRows(strays)
 
     const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
     return { roster: roster.map(([, bytes]) => bytes), updates }
@@ -222,12 +197,12 @@ export class DeviceLog {
   saveRole(role: Role | undefined): void {
     if (role !== this.#role && !this.isOpaque) {
       this.#role = role
-      this.#change(FOLDERS.role + this.#options.name, role && utf8(role))
+      this.#bufferChange(FOLDERS.role + this.#options.name, role && utf8(role))
     }
   }
 
   saveRosterEntry(index: number, bytes: Uint8Array): void {
-    this.#change(`${FOLDERS.roster}${this.#options.name}/${index}`, bytes)
+    this.#bufferChange(`${FOLDERS.roster}${this.#options.name}/${index}`, bytes)
   }
 
   loadConfirmedHash(): Promise<Uint8Array | undefined> {
@@ -235,16 +210,18 @@ export class DeviceLog {
   }
 
   saveConfirmedHash(hash: Uint8Array): void {
-    this.#change(FOLDERS.confirmed + this.#options.name, hash.slice())
+    this.#bufferChange(FOLDERS.confirmed + this.#options.name, hash.slice())
   }
 
   /** Records that the edge has answered, so that the background sync can skip the document. */
   saveCheckedDate(dateMs: number): void {
-    this.#change(FOLDERS.checked + this.#options.name, encodeCbor([dateMs], 'date'))
+    this.#bufferChange(FOLDERS.checked + this.#options.name, encodeCbor([dateMs], 'date'))
   }
 
+  // ---- pending updates --------------------------------------------------------------------------
+
   /** Records an update as pending, unless the log already contains it. */
-  addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = 0): void {
+  addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = NOT_SHARED): void {
     if (this.isOpaque) {
       return
     }
@@ -254,9 +231,9 @@ export class DeviceLog {
       return
     }
 
-    this.#addPending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === 0 })
+    this.#storePending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === IN_NEXT_ENTRY })
 
-    if (this.#added % MERGE_AT_ROWS === 0) {
+    if (this.#addedCount % MERGE_AT_ROWS === 0) {
       this.#mergePending()
     }
   }
@@ -296,12 +273,14 @@ export class DeviceLog {
     return batch
   }
 
+  // ---- changing the log -------------------------------------------------------------------------
+
   /** Adds rows to the log, and drops the pending updates that it now contains. */
   extend(rows: readonly LogRow[]): void {
     for (const row of rows) {
       this.rows.push(row)
       this.#coverage?.add(Coverage.of(row.update))
-      this.#save(row)
+      this.#saveRow(row)
     }
 
     for (const [key, { coverage }] of this.pending) {
@@ -323,18 +302,18 @@ export class DeviceLog {
     this.#coverage = undefined
 
     const bytesBefore = this.#pendingBytes
-    this.#release(old.filter((row) => !isRetained(row)))
+    this.#deleteRows(old.filter((row) => !isRetained(row)))
     const omittedBytes = this.#pendingBytes - bytesBefore
 
     if (checkpoint) {
-      this.#save(checkpoint)
+      this.#saveRow(checkpoint)
     }
 
     if (checkpoint && omittedBytes > 0) {
       this.onOmission(omittedBytes)
     }
 
-    this.extend([])
+    this.extend([]) // Drops the pending updates that the new log contains.
   }
 
   /**
@@ -357,10 +336,12 @@ export class DeviceLog {
     }
 
     this.rows = this.rows.map((row) =>
-      harmful.includes(row.update) ? this.#save({ ...row, update: NO_BYTES }) : row,
+      harmful.includes(row.update) ? this.#saveRow({ ...row, update: NO_BYTES }) : row,
     )
     this.#coverage = undefined
   }
+
+  // ---- storage ----------------------------------------------------------------------------------
 
   /**
    * Forgets the pending updates and stores no further changes. Once this resolves, the caller can
@@ -370,13 +351,13 @@ export class DeviceLog {
     this.#isFrozen = true
     this.pending.clear()
 
-    for (const key of this.#changes.keys()) {
+    for (const key of this.#unstoredChanges.keys()) {
       if (key.startsWith(FOLDERS.pending)) {
-        this.#changes.delete(key)
+        this.#unstoredChanges.delete(key)
       }
     }
 
-    return this.commit().then(() => this.#changes.clear())
+    return this.commit().then(() => this.#unstoredChanges.clear())
   }
 
   /**
@@ -389,10 +370,11 @@ export class DeviceLog {
         return
       }
 
-      const changes = new Map(this.#changes)
+      const changes = new Map(this.#unstoredChanges)
       const { storage, freeStorage } = this.#options
 
       try {
+        // If the disk may be full, we free some space and try once more.
         await storage.commit(changes).catch(async (error) => {
           if (!mayBeFull(error) || !(await freeStorage())) {
             throw error
@@ -401,9 +383,10 @@ export class DeviceLog {
           await storage.commit(changes)
         })
 
+        // A key that has changed again during the commit stays for the next one.
         for (const [key, value] of changes) {
-          if (this.#changes.get(key) === value) {
-            this.#changes.delete(key)
+          if (this.#unstoredChanges.get(key) === value) {
+            this.#unstoredChanges.delete(key)
           }
         }
 
@@ -420,21 +403,21 @@ export class DeviceLog {
     return [...this.pending.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
-  #ignores(key: string): boolean {
+  #isMemoryOnly(key: string): boolean {
     return this.isOpaque && (key.startsWith(FOLDERS.log) || key.startsWith(FOLDERS.pending))
   }
 
-  #change(key: string, value: Uint8Array | undefined): void {
-    if (this.#isFrozen || this.#ignores(key)) {
+  #bufferChange(key: string, value: Uint8Array | undefined): void {
+    if (this.#isFrozen || this.#isMemoryOnly(key)) {
       return
     }
 
-    this.#changes.set(key, value)
+    this.#unstoredChanges.set(key, value)
     this.#commitSoon()
   }
 
-  #save(row: LogRow): LogRow {
-    this.#change(this.#rowKey(row), encodeCbor([row], 'row'))
+  #saveRow(row: LogRow): LogRow {
+    this.#bufferChange(this.#rowKey(row), encodeCbor([row], 'row'))
     return row
   }
 
@@ -444,39 +427,46 @@ export class DeviceLog {
   }
 
   /** Deletes rows. Any of their content that is missing from the log becomes pending. */
-  #release(rows: readonly LogRow[]): void {
+  #deleteRows(rows: readonly LogRow[]): void {
     for (const row of rows) {
-      this.#change(this.#rowKey(row), undefined)
-      this.addPending(row.update, 0)
+      this.#bufferChange(this.#rowKey(row), undefined)
+      this.addPending(row.update, IN_NEXT_ENTRY)
     }
   }
 
-  #restore([key, update]: Entry): void {
+  #restorePending([key, update]: Entry): void {
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) {
-      this.#change(key, undefined)
+      this.#bufferChange(key, undefined)
     } else {
-      this.pending.set(key, { update, coverage, dueAtMs: 0, sharedAtMs: 0, isOwn: true })
+      this.pending.set(key, {
+        update,
+        coverage,
+        dueAtMs: IN_NEXT_ENTRY,
+        sharedAtMs: NOT_SHARED,
+        isOwn: true,
+      })
     }
   }
 
-  #addPending(pending: PendingUpdate): void {
+  #storePending(pending: PendingUpdate): void {
     const { name, tab } = this.#options
-    const key = `${FOLDERS.pending}${name}/${tab}/${this.#added}`
-    this.#added++
+    const key = `${FOLDERS.pending}${name}/${tab}/${this.#addedCount}`
+    this.#addedCount++
 
     this.pending.set(key, pending)
-    this.#change(key, pending.update)
+    this.#bufferChange(key, pending.update)
   }
 
   #dropPending(key: string): void {
     this.pending.delete(key)
-    this.#change(key, undefined)
+    this.#bufferChange(key, undefined)
   }
 
+  /** Replaces the small pending updates of our next entry with one, if there are enough of them. */
   #mergePending(): void {
     const isSmallAndDue = ({ update, dueAtMs }: PendingUpdate) =>
-      dueAtMs === 0 && update.length < LIVE_BYTES_MAX
+      dueAtMs === IN_NEXT_ENTRY && update.length < LIVE_BYTES_MAX
     const small = new Map([...this.pending].filter(([, pending]) => isSmallAndDue(pending)))
     if (small.size < MERGE_AT_ROWS / 2) {
       return
@@ -495,7 +485,7 @@ export class DeviceLog {
 
     const sharedAtMs = parts.reduce((oldest, part) => Math.min(oldest, part.sharedAtMs), Infinity)
     const isOwn = parts.some((part) => part.isOwn)
-    this.#addPending({ update, coverage, dueAtMs: 0, sharedAtMs, isOwn })
+    this.#storePending({ update, coverage, dueAtMs: IN_NEXT_ENTRY, sharedAtMs, isOwn })
   }
 }
 

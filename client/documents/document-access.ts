@@ -1,4 +1,7 @@
 // Derives a document's id and keys from its name, its password or its URL.
+//
+// The result is called the document's *access*. Its `self` is the keys of this member, and `former`
+// those of the identities that this one has replaced.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -11,14 +14,15 @@ import {
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getReplacement, type Identity, subtleFor } from '../core/internals.ts'
+import type { DocumentAccess } from './access-types.ts'
 import type { DocumentUrl } from './document-url.ts'
-import type { DocumentAccess } from './membership.ts'
 
 /**
  * Derives a private document's id and keys from a label. Every device of the identity gets the same
  * result, even offline.
  */
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
+  // The catalogue, which lists the user's documents, has a fixed salt that the edge recognises.
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.self.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   const access = await urlAccess(host, { id })

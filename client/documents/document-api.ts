@@ -37,7 +37,7 @@ type WhenOpen = <Result>(
   call: (opened: ClientDocument) => Promise<Result>,
 ) => Promise<Result>
 
-const NOBODY = [] as const
+const NO_PEERS = [] as const
 
 const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
@@ -66,7 +66,7 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
       return source.saved
     },
     get peers() {
-      return handle.signal.aborted ? NOBODY : presence.peers
+      return handle.signal.aborted ? NO_PEERS : presence.peers
     },
     get self() {
       return presence.self
@@ -78,6 +78,8 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
       handle.signal.throwIfAborted()
       presence.update(changes)
     },
+    // `guard` aborts a call when the handle closes. Each number is the index of its options
+    // argument.
     members: handle.guard(createMemberCalls(source, whenOpen), { add: 2, invite: 1, remove: 1 }),
     ...handle.guard(createVersionCalls(whenOpen), { versionAt: 1, restore: 1 }),
     ...handle.guard(createAttachmentCalls(whenOpen), { attach: 1, detach: 1 }),

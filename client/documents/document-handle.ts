@@ -31,13 +31,13 @@ const documentsByDoc = new WeakMap<object, SyncedDocument>()
 export function connectHandles(
   resource: Resource<DocumentEvents>,
   document: SyncedDocument,
-  ownsDoc: boolean,
+  { ownsDoc }: { readonly ownsDoc: boolean },
 ): void {
   const { doc } = document
   document.hasHandles = true
   documentsByDoc.set(doc, document)
 
-  const report = () => {
+  const updateState = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
     if (document.isErased || document.problem === 'discarded') {
       resource.end(document.error)
@@ -66,13 +66,14 @@ export function connectHandles(
 
     doc.off('update', reportLateEdit)
 
+    // The edit is not lost if the application has reopened the document with this Y.Doc.
     if (documentsByDoc.get(doc) === document) {
       reportUncaught(resource.closedError())
     }
   }
 
-  document.on('status', report)
-  report()
+  document.on('status', updateState)
+  updateState()
   doc.once('destroy', () => void resource.end())
   resource.onEnd = () =>
     document.close(() => {
@@ -81,6 +82,7 @@ export function connectHandles(
       }
     })
 
+  // All callers may have given up while the document was being opened.
   if (resource.closed.aborted) {
     void resource.onEnd()
   }
@@ -108,6 +110,7 @@ export function reportLossOnClose(
   return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
 }
 
+/** Builds the methods of one handle on a document that the client has opened. */
 export function createHandleApi(
   opened: ClientDocument,
   handle: OpenHandle<DocumentEvents>,

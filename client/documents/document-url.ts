@@ -1,5 +1,8 @@
 // The URLs of documents. A URL carries its secret in the fragment, which browsers never send to a
 // server.
+//
+// After `#waypost=` comes the document's id. A room's document adds a dot and the room's name, and
+// an invitation adds its seed and the document's name. All of this is in base64url.
 
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -7,7 +10,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 
-const MARK = '#waypost='
+const FRAGMENT_PREFIX = '#waypost='
 /** Longer names are shortened, to keep invite URLs easy to send. */
 const NAME_LENGTH_MAX = 128
 /** An invitation begins with the document's id and its own seed, which the name follows. */
@@ -32,21 +35,21 @@ export function parseId(id: string): Uint8Array {
 export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
   if (room !== undefined) {
-    return `${page}${MARK}${toBase64url(id)}.${toBase64url(utf8(room))}`
+    return `${page}${FRAGMENT_PREFIX}${toBase64url(id)}.${toBase64url(utf8(room))}`
   }
 
   if (seed === undefined) {
-    return page + MARK + toBase64url(id)
+    return page + FRAGMENT_PREFIX + toBase64url(id)
   }
 
   const invitation = concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))])
-  return page + MARK + toBase64url(invitation)
+  return page + FRAGMENT_PREFIX + toBase64url(invitation)
 }
 
 /** Returns undefined if the text is a document name rather than a URL. */
 export function parseUrl(text: string): DocumentUrl | undefined {
   // Email clients may percent-encode the equals sign.
-  const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
+  const token = text.replace('#waypost%3D', FRAGMENT_PREFIX).split(FRAGMENT_PREFIX)[1]
 
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
   const looksLikeUrl = /^(#|https?:\/\/)/.test(text)
@@ -56,6 +59,8 @@ export function parseUrl(text: string): DocumentUrl | undefined {
 
   const [code = '', roomCode = ''] = token?.trim().split('.') ?? []
   const bytes = fromBase64url(code)
+
+  // An id alone names a document. Anything longer is an invitation.
   if (bytes?.length === SIZES.hash) {
     const room = new TextDecoder().decode(fromBase64url(roomCode))
     return room === '' ? { id: bytes } : { id: bytes, room }
@@ -63,7 +68,7 @@ export function parseUrl(text: string): DocumentUrl | undefined {
 
   if (bytes === undefined || bytes.length < ID_AND_SEED_BYTES) {
     throw new WaypostError('invalid-url', 'the document URL is incomplete', {
-      hint: `Ask for the whole URL, which ends in ${MARK} followed by a long code.`,
+      hint: `Ask for the whole URL, which ends in ${FRAGMENT_PREFIX} followed by a long code.`,
     })
   }
 

@@ -2,10 +2,14 @@
 // It stores the user's edits, until a replica takes over its Y.Doc, its device log and its presence.
 //
 // Nothing is verified here, because the device stores only what it has verified.
+//
+// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. A Y.Doc has
+// *diverged* if it contains edits that will never be saved.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, Shared } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
@@ -23,7 +27,7 @@ export interface StoredContent {
   readonly roster: readonly Uint8Array[]
 }
 
-/** Resolves to undefined unless the device has content, and was a member when it last heard. */
+/** Resolves to undefined unless the device has content, and was a member at its last sync. */
 export async function readContent(
   { storage, suite }: EarlyStorage,
   id: string,
@@ -64,9 +68,12 @@ export class EarlyDocument {
   /** Only an open one stores edits. */
   state: 'open' | 'handed-over' | 'ended' = 'open'
   readonly #storage: EarlyStorage
-  readonly #discards: BroadcastChannel | undefined
-  #handles = 0
+  /** Tells us when another tab discards the document's unsent edits. */
+  readonly #discardChannel: BroadcastChannel | undefined
+  #holderCount = 0
+  /** The client's document that adopts this one. */
   #document: Shared<DocumentEvents> | undefined
+  /** A handle of our own on that document, which keeps it open (see `hold`). */
   #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
 
@@ -78,11 +85,11 @@ export class EarlyDocument {
     this.roster = roster
     this.#storage = storage
 
-    doc.on('update', this.#store)
+    doc.on('update', this.#storeEdit)
     device.onCommit = () => this.#changed()
     void storage.ended.then((error) => this.end(error))
-    this.#discards = openDiscardChannel(storage.network, storage.identityId, id)
-    this.#discards?.addEventListener('message', () => this.#discard())
+    this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
+    this.#discardChannel?.addEventListener('message', () => this.#discard())
   }
 
   get identityId(): string {
@@ -117,18 +124,19 @@ export class EarlyDocument {
 
   /** Counts a handle, or a replica that is loading. It must call `release()`. */
   retain(): this {
-    this.#handles++
+    this.#holderCount++
     return this
   }
 
   /** Rejects if the last handle leaves an edit behind that exists only in memory. */
   async release(): Promise<void> {
-    this.#handles--
+    this.#holderCount--
 
-    if (this.#handles > 0) {
+    if (this.#holderCount > 0) {
       return this.device.commit()
     }
 
+    // This was the last holder. After a handover, the client's document looks after the edits.
     if (this.state === 'handed-over') {
       return this.#placeholder?.close()
     }
@@ -136,6 +144,7 @@ export class EarlyDocument {
     await Promise.all([this.end(), this.#placeholder?.close()])
     await this.device.commit()
 
+    // Edits that the user has given up, by discarding them or by signing out, are no loss.
     const hasUserSignedOut = this.#error?.code === 'signed-out' && this.#error.reason === undefined
     if (this.saved === 'memory' && !this.device.isFrozen && !hasUserSignedOut) {
       throw unsavedEditsError(this.#error)
@@ -175,8 +184,8 @@ export class EarlyDocument {
   }
 
   #stop(state: EarlyDocument['state']): void {
-    this.doc.off('update', this.#store)
-    this.#discards?.close()
+    this.doc.off('update', this.#storeEdit)
+    this.#discardChannel?.close()
 
     if (this.state === 'open') {
       this.state = state
@@ -184,11 +193,12 @@ export class EarlyDocument {
     }
   }
 
-  readonly #store = (update: Uint8Array): void => {
+  readonly #storeEdit = (update: Uint8Array): void => {
+    // A Y.Doc cannot refuse a reader's edit, so all that we can do is never to save it.
     if (this.role === 'read') {
       diverged.add(this.doc)
     } else {
-      this.device.addPending(update, 0)
+      this.device.addPending(update, IN_NEXT_ENTRY)
     }
 
     this.#changed()

@@ -45,7 +45,8 @@ export async function openEarlyDocument(
   const { byId, claimed } = getEarlyDocuments(connecting)
   const opening = openEarlyStorage(connecting, 'documents')
 
-  // The client reads the same entries, and then repairs the damage or reports the failure.
+  // A failure can be ignored here, because the client reads the same entries, and then repairs the
+  // damage or reports the failure.
   const reading = opening
     .then((storage) => storage && findContent(storage, shortcut))
     .catch(ignoreStorageFailure)
@@ -58,6 +59,7 @@ export async function openEarlyDocument(
     return undefined
   }
 
+  // Another call has opened this document early too, so both use the same one.
   const shared = byId.get(content.id)
   if (shared !== undefined) {
     void storage.close()
@@ -103,6 +105,7 @@ async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<bo
   return isAllowed && !isDiscarded
 }
 
+/** A shortcut leads from the arguments of `openDocument()` to the id that they had last time. */
 async function findContent(
   storage: EarlyStorage,
   shortcut: Shortcut,
@@ -111,7 +114,10 @@ async function findContent(
   return id === undefined ? undefined : readContent(storage, id)
 }
 
-/** Whoever is typing may not be the owner of the storage. A failed download is no such refusal. */
+/**
+ * Stops storing edits if the client is refused, or starts with another identity. Whoever is typing
+ * may then not be the owner of the storage. An unreachable edge is no such refusal.
+ */
 async function endIfRefused(early: EarlyDocument, connecting: Promise<Waypost>): Promise<void> {
   try {
     const { id } = await connecting

@@ -62,6 +62,7 @@ export async function openWhileConnecting(
     return api
   }
 
+  // This device has nothing to show, so we wait for the client, within the time that is left.
   const started = await waitWithin('openDocument', rest, start)
   const [waypost, calls] = started.result
   return calls.openDocument(waypost, document, started.rest)
@@ -87,7 +88,9 @@ class EarlyHandle implements DocumentSource {
   )
   readonly #handle = new OpenHandle(this.#shared)
   readonly #stopWatchingEarly: () => void
-  #attached: SharedDocument | undefined
+  /** The ordinary handle, once the client has opened the document. */
+  #clientHandle: SharedDocument | undefined
+  /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLateEdit = false
   #reportedStatus: string
 
@@ -108,21 +111,25 @@ class EarlyHandle implements DocumentSource {
     this.#showEarlyState()
     early.doc.once('destroy', () => this.#end())
 
-    const attaching = open(this.#handle.signal).then((document) => this.#attach(document))
+    const attaching = open(this.#handle.signal).then((document) =>
+      this.#followClientHandle(document),
+    )
     attaching.catch((error) => this.#fail(error))
     this.opened = attaching
   }
 
   get role(): SharedDocument['role'] {
-    return (this.#attached ?? this.#early).role
+    return (this.#clientHandle ?? this.#early).role
   }
 
   get saved(): SharedDocument['saved'] {
-    return this.#hasLateEdit ? 'memory' : (this.#attached ?? this.#early).saved
+    return this.#hasLateEdit ? 'memory' : (this.#clientHandle ?? this.#early).saved
   }
 
-  async #attach(document: SharedDocument): Promise<ClientDocument> {
-    if (this.#handle.signal.aborted || document.doc !== this.#early.doc) {
+  async #followClientHandle(document: SharedDocument): Promise<ClientDocument> {
+    // The client uses another Y.Doc if the early document has ended, or the name leads elsewhere.
+    const isSameDoc = document.doc === this.#early.doc
+    if (this.#handle.signal.aborted || !isSameDoc) {
       await document.close()
       this.#handle.signal.throwIfAborted()
       throw this.#early.closedError ?? otherDocumentError()
@@ -130,7 +137,7 @@ class EarlyHandle implements DocumentSource {
 
     const opened = documentsOfHandles.get(document) as ClientDocument
     this.opened = opened
-    this.#attached = document
+    this.#clientHandle = document
     this.#stopWatchingEarly()
     document.on('state', (state, error) => this.#shared.setState(state, error))
     document.on('status', () => this.#reportStatus())
@@ -156,7 +163,10 @@ class EarlyHandle implements DocumentSource {
     }
   }
 
-  /** Unless the early document has ended, it stores edits until the application calls `close()`. */
+  /**
+   * Called if the client cannot open the document. Unless the early document has ended, it still
+   * stores edits until the application calls `close()`.
+   */
   #fail(cause: unknown): void {
     const error =
       cause instanceof WaypostError
@@ -182,6 +192,7 @@ class EarlyHandle implements DocumentSource {
     }
   }
 
+  /** A string that changes whenever a `status` event is due. */
   get #status(): string {
     const { role, saved, error } = this.api
     return `${role} ${saved} ${error?.code}`
@@ -200,7 +211,7 @@ class EarlyHandle implements DocumentSource {
 
   async #release(): Promise<void> {
     // The early document goes first, because only a document's last handle reports lost edits.
-    await Promise.all([this.#early.release(), this.#attached?.close()]).finally(
+    await Promise.all([this.#early.release(), this.#clientHandle?.close()]).finally(
       this.#stopWatchingEarly,
     )
   }

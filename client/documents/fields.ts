@@ -77,7 +77,8 @@ export function fields<T>(
   return {
     get(key) {
       const values = readValues<T>(map, key)
-      return values.length > 1 && typeof conflict === 'function' ? conflict(values) : values[0]
+      const hasConflict = values.length > 1
+      return hasConflict && typeof conflict === 'function' ? conflict(values) : values[0]
     },
     set(key, value) {
       const version = { value: encodeCbor([value], 'set: value'), ...nextTimestamp(map) }

@@ -2,6 +2,9 @@
 //
 // A page shows its stored documents with this file's static imports alone, so they must not include
 // the core.
+//
+// Each call therefore loads its code (calls.ts) on demand. `waitWithin` counts that against the
+// call's timeout, and returns the options with the time that is left.
 
 import type {
   CallOptions,

@@ -1,13 +1,18 @@
 // Copies the catalogues of an identity's predecessors into its own. Each device does that once,
 // because its copy of an old catalogue may list documents that no other device knows.
+//
+// The *catalogue* is the private document that lists all of the user's other documents. A
+// *predecessor* is an identity that the user has replaced, for example after a theft. The map
+// `documents` has an item for each document, and `origins` says who has shared it under which name.
 
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { getReplacement } from '../core/internals.ts'
-import { MARK, SUCCESSOR } from './device-log.ts'
+import type { CatalogueNote } from './catalogue-notes.ts'
 import { deriveMemberKeys } from './document-access.ts'
-import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
+import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { MARK, SUCCESSOR } from './storage-keys.ts'
 
 /**
  * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
@@ -25,7 +30,8 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   }
 
   const doneKey = `inherited/${host.self.id}`
-  if (getReplacement(host).former.length === 0 || (await host.storage.get(doneKey))) {
+  const hasFormerKeys = getReplacement(host).former.length > 0
+  if (!hasFormerKeys || (await host.storage.get(doneKey))) {
     return
   }
 
@@ -41,6 +47,7 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   doc.getMap('flags').set('isInherited', true)
   await device.commit()
 
+  // If the copy could not be stored, the next read of the catalogue makes it again.
   if (device.isStored) {
     await host.storage.commit(new Map([[doneKey, MARK]]))
   }

@@ -1,5 +1,8 @@
 // One connection to a document's log at the edge. It turns the socket's frames into requests with
 // responses, and transfers large blobs in parts.
+//
+// The edge sends the log in *pages*, and a *seq* numbers its entries. A *blob* is an edit or a
+// snapshot that is too large for an entry. At most one request is in flight at a time.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
@@ -43,12 +46,27 @@ const DOWNLOADS: readonly DocumentFrame['kind'][] = [
 
 type SendFrame = (frame: Uint8Array, responseBytes?: number) => void
 
+interface AppendOptions {
+  readonly blob?: Uint8Array
+  /** The first seq that we have not read. The edge refuses a removal if its log has that entry. */
+  readonly unreadSeq?: number
+  /** Lets other requests run between the steps of an upload. */
+  readonly inTurn?: InTurn
+}
+
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
   downloadedParts = 0
   /** Pages are read some time after they arrive. These counts relate them to the responses. */
-  readonly pages = { received: 0, read: 0, beforeStale: 0, beforeResult: 0 }
+  readonly pages = {
+    received: 0,
+    read: 0,
+    /** How many had been received when the edge last answered `stale`. */
+    beforeStale: 0,
+    /** How many had been received when the edge last answered any request. */
+    beforeResult: 0,
+  }
   readonly #send: SendFrame
   #response: PromiseWithResolvers<DocumentFrame> | undefined
 
@@ -113,9 +131,7 @@ export class LogConnection {
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
   async append(
     entry: LogEntry,
-    blob?: Uint8Array,
-    unreadSeq = 0,
-    inTurn: InTurn = (step) => step(),
+    { blob, unreadSeq = 0, inTurn = (step) => step() }: AppendOptions = {},
   ): Promise<RequestResult | undefined> {
     const request = async (kind: DocumentFrame['kind'], number: number, payload: Uint8Array) => {
       const response = await inTurn(() => this.#request(kind, number, payload))
@@ -139,6 +155,7 @@ export class LogConnection {
     return append()
   }
 
+  /** Appends a series of membership entries, of which only the last needs a signature. */
   async appendRun(run: readonly LogEntry[]): Promise<RequestResult | undefined> {
     const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
     const { number } = await this.#request('appendRun', 0, payload)

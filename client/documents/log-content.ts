@@ -1,5 +1,9 @@
 // Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and
 // checkpoints that we send to the edge.
+//
+// A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
+// author has been removed, and the removal did not list it as still valid. An update is *harmful*
+// if it would damage a Y.Doc. A *schema* is a version of the application's data model.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -93,7 +97,7 @@ export class LogContent {
 
       const update = roster.isVoid(entry)
         ? NO_BYTES
-        : await this.#open(connection, position.seq, entry)
+        : await this.#decrypt(connection, position.seq, entry)
       rows.push({ ...position, previous, source: toSource(entry), update })
     }
 
@@ -131,7 +135,7 @@ export class LogContent {
     const entry = await membership.sign('largeEdit', body, { schema })
     this.#uploaded = { entryHash: entry.hash, update }
 
-    return connection.append(entry, sealed)
+    return connection.append(entry, { blob: sealed })
   }
 
   /** A checkpoint can take long to upload, so other requests get a turn between its parts. */
@@ -146,7 +150,7 @@ export class LogContent {
     }
 
     const { entry, sealed, update } = checkpoint
-    const result = await connection.append(entry, sealed, 0, inTurn)
+    const result = await connection.append(entry, { blob: sealed, inTurn })
     if (result === 'ok') {
       this.#uploaded = { entryHash: entry.hash, update }
     }
@@ -180,7 +184,8 @@ export class LogContent {
     const hash = await this.#hash.sha256(sealed)
     const body = blobBody({ hash, length: sealed.length }, position)
 
-    // The server's slot never ends, so a writer's version would become permanent if it signed that.
+    // A schema counts only while its signer is a member. The application's server is never removed,
+    // so a writer's schema would become permanent if the server signed it.
     const schema = this.#membership.isServer ? 0 : this.schema
     const entry = await this.#membership.sign('checkpoint', body, { schema })
     return { entry, sealed, update }
@@ -198,13 +203,13 @@ export class LogContent {
     const { checkpoint } = page
     if (checkpoint.length > 0) {
       const entry = await this.#verifyCheckpoint(checkpoint)
-      updates.push(await this.#open(connection, seq, entry))
+      updates.push(await this.#decrypt(connection, seq, entry))
     }
 
     while (page.entries.length > 0) {
       for (const entry of await this.#verifyEdits(page.entries)) {
         seq += 1
-        updates.push(await this.#open(connection, seq, entry))
+        updates.push(await this.#decrypt(connection, seq, entry))
       }
 
       page = await connection.readVersion(dateMs, seq)
@@ -221,6 +226,10 @@ export class LogContent {
     }
   }
 
+  /**
+   * Verifies and decrypts a page's checkpoint. Unless the page restarts our log, the checkpoint
+   * must end at an entry that we have.
+   */
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
     const { rows, pending, isOpaque } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
@@ -238,9 +247,10 @@ export class LogContent {
     // The device is about to delete whatever the checkpoint contains. If that turned out to be
     // harmful only afterwards, the device would have no copy left.
     const ownUpdate = this.#uploaded?.update
-    const update = await this.#open(connection, seq, entry)
-    const needsTrial = !isOpaque && update !== ownUpdate && rows.length + pending.size > 0
-    const isHarmful = needsTrial && mergeLog([update]) === undefined
+    const update = await this.#decrypt(connection, seq, entry)
+    const hasContentToLose = rows.length + pending.size > 0
+    const mustTestUpdate = !isOpaque && update !== ownUpdate && hasContentToLose
+    const isHarmful = mustTestUpdate && mergeLog([update]) === undefined
 
     return { ...row, update: isHarmful ? NO_BYTES : update }
   }
@@ -269,7 +279,7 @@ export class LogContent {
    * Decrypts an edit or a checkpoint. Every member treats content that cannot be decrypted or
    * decoded as empty, so such content cannot block the log.
    */
-  async #open(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
+  async #decrypt(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
     if (this.#device.isRosterOnly) {
       return NO_BYTES
     }

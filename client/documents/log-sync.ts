@@ -6,13 +6,16 @@
 //
 // Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
 // ends the connection, and the next connection resumes from what the device has stored.
+//
+// The *roster* is the signed list of members, and its *version* is its number of entries. An
+// *envelope* in it holds the document's keys for one member. A *checkpoint* is a snapshot that
+// replaces the beginning of the log. A *group* is a member that all users with one role in a room
+// share. An *opaque* log belongs to the application's server, which never applies the content.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
-import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
@@ -24,81 +27,26 @@ import {
   readFrame,
 } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
 import type { Alarm } from '../core/index.ts'
-import type { Time } from '../core/internals.ts'
+import type { GroupAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
-import type { DeviceLog } from './device-log.ts'
 import { type InTurn, LogConnection, SyncFailure } from './log-connection.ts'
 import { LogContent, type MergedLog, type StoredVersion } from './log-content.ts'
-import type { GroupAccess, Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
+import { SchemaGuard } from './schema-guard.ts'
+import {
+  deniedKeyRefusal,
+  missingKeysRefusal,
+  PROBLEM_BY_RESULT,
+  refusedChangeError,
+  replacedRefusal,
+  toProblem,
+} from './sync-errors.ts'
+import type { LogSocket, LogSyncOptions, Refusal, RosterTask } from './sync-types.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
-
-export interface Refusal {
-  readonly error: WaypostError
-  /**
-   * False if a later socket may be accepted, for instance because the document has too many sockets
-   * now.
-   */
-  readonly isPermanent: boolean
-  /** True if the edge has banned this peer, which says nothing about the document. */
-  readonly isBan?: boolean
-}
-
-export interface SocketListener {
-  /** Called on every connection attempt. Returns the first frame to send. */
-  connecting(): Uint8Array
-  received(frame: DocumentFrame): void
-  /** Called when the connection is lost. After a refusal, the socket does not reconnect. */
-  lost(refusal?: Refusal): void
-}
-
-/** A socket to the log that reconnects automatically. */
-export interface LogSocket {
-  /** Why the socket is not connected, if known. */
-  readonly cause?: unknown
-  send(frame: Uint8Array, responseBytes?: number): void
-  close(): void
-}
-
-/** The services that syncing needs. The platform provides them, or the simulator does in tests. */
-export interface SyncPorts {
-  readonly suite: Suite
-  readonly time: Time
-  /** Returns the current date, which is used to expire invitations. */
-  dateMs(): number
-  connect(listener: SocketListener): LogSocket
-  /** Called when one of the application's observers throws, or on an internal error. */
-  failed(error: unknown): void
-}
-
-export interface LogSyncOptions extends SyncPorts {
-  readonly schema: number
-  readonly membership: Membership
-  readonly device: DeviceLog
-  readonly appends: AppendSchedule
-  /** Returns the content of the Y.Doc that is not in the log yet. */
-  difference(): Uint8Array | undefined
-  apply(updates: Uint8Array[]): void
-  /** Receives the live frames: edits, presence, and other clients joining or leaving. */
-  live(frame: DocumentFrame): void
-  /** Called when the edge becomes unreachable or refuses this client. */
-  lost(): void
-  /**
-   * Called when peers turn out to have sent false roster entries, and again when the edge's roster
-   * has been read.
-   */
-  conflictChanged(hasConflict: boolean): void
-  changed(): void
-}
-
-/** A membership change that the application is waiting for. */
-export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
-  /** Builds the roster entry, or resolves to undefined if the roster already has the change. */
-  build(): Promise<LogEntry | undefined>
-}
 
 /** A call of `sync()` that is waiting. */
 interface SyncRequest {
@@ -122,13 +70,6 @@ const RENEWALS_MAX = 4
  */
 const CHECKPOINT_RETRY_MS = 300_000
 
-/** What the application is told when the edge refuses an entry. */
-const PROBLEMS: Partial<Record<RequestResult, Exclude<DocumentProblem, 'refused'>>> = {
-  'over-quota': 'too-large',
-  quota: 'quota',
-  'not-allowed': 'read-only',
-}
-
 export class LogSync {
   /** True once the current connection has read the whole log. */
   isSynced = false
@@ -147,6 +88,7 @@ export class LogSync {
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
+  readonly #schemaGuard: SchemaGuard
   readonly #tasks = new SerialQueue()
   #socket: LogSocket | undefined
   #connection: LogConnection | undefined
@@ -158,15 +100,17 @@ export class LogSync {
   #isCurrent = false
   readonly #syncRequests = new Set<SyncRequest>()
   /** True while this client authenticates with its invitation instead of its own key. */
-  #isGuest = false
+  #usesInvitation = false
   /**
    * The edge's denials of this connection. After each one we try the key of a former identity, and
    * finally our own again.
    */
   #denials: (Denial | undefined)[] = []
   /** How often we have asked for a room's key since we got a new one, or the edge accepted ours. */
-  #renewals = 0
+  #keyRequestCount = 0
+  /** Why the last connection was ended. It is cleared when a page has been read. */
   #readProblem: DocumentProblem | undefined
+  /** Why the edge refused our last edit. */
   #writeProblem: DocumentProblem | undefined
   #checkpointRetryAtMs = 0
   /** The checkpoint that the edge wants to have replaced, which an opaque log cannot do alone. */
@@ -177,13 +121,11 @@ export class LogSync {
    * conflict forever.
    */
   #hasConflict = false
-  /** The highest version in a room's document at our first read, unless that stopped us. */
-  #toleratedSchema: number | undefined
-  #isOutdated = false
 
   constructor(options: LogSyncOptions) {
     this.#options = options
     this.#content = new LogContent(options.suite.hash, options.membership, options.device)
+    this.#schemaGuard = new SchemaGuard(options, this.#content)
     this.#tasks.run(() => options.membership.openKeys()).catch(options.failed)
   }
 
@@ -194,7 +136,7 @@ export class LogSync {
       return this.#readProblem
     }
 
-    if (this.#hasNewerSchema) {
+    if (this.#schemaGuard.hasNewerSchema) {
       return 'version-mismatch'
     }
 
@@ -234,9 +176,13 @@ export class LogSync {
     return this.#readFrom(this.#options.membership.roster.version)
   }
 
+  /**
+   * Builds a `read` frame for the roster from this version on. It presents our invitation while we
+   * use one. After the n-th denial it presents the n-th former identity, and otherwise our own key.
+   */
   #readFrom(version: number): Uint8Array {
     const { membership, device } = this.#options
-    const invitation = this.#isGuest ? membership.invitation : undefined
+    const invitation = this.#usesInvitation ? membership.invitation : undefined
     const formerKeys = membership.former[this.#denials.length - 1]
     const { accessKey } = invitation ?? formerKeys ?? membership.self
 
@@ -294,13 +240,13 @@ export class LogSync {
    * Sends the roster changes and edits that are due. With `isUrgent`, pending updates are appended
    * immediately.
    */
-  sendDue(isUrgent = false): Promise<void> {
+  sendDue({ isUrgent = false } = {}): Promise<void> {
     const connection = this.#connection
     if (connection === undefined) {
       return this.#tasks.settled()
     }
 
-    return this.enqueue(() => this.#sendDue(connection, isUrgent), connection)
+    return this.enqueue(() => this.#sendDueChanges(connection, { isUrgent }), connection)
   }
 
   /**
@@ -345,7 +291,7 @@ export class LogSync {
       }
     }, connection)
 
-    const problem = result && PROBLEMS[result]
+    const problem = result && PROBLEM_BY_RESULT[result]
     if (problem !== undefined) {
       throw problemError(problem)
     }
@@ -454,30 +400,12 @@ export class LogSync {
 
   get mayAppend(): boolean {
     const { membership, device } = this.#options
-    return membership.isWriter && !device.isRosterOnly && !this.#hasNewerSchema
+    return membership.isWriter && !device.isRosterOnly && !this.#schemaGuard.hasNewerSchema
   }
 
   /** True if this client's edits may go to other clients, live or over links. */
   get maySend(): boolean {
     return this.mayAppend && !this.#options.membership.mustRotate
-  }
-
-  /** Versions stop outdated pages. The application's server is never older than its pages. */
-  get #hasNewerSchema(): boolean {
-    const { membership, schema } = this.#options
-    return !membership.isServer && (this.#isOutdated || this.#content.schema > schema)
-  }
-
-  /**
-   * A rotation of a room's key ends the slot of all writers, so their versions stop counting. That
-   * undoes a malicious writer's version, but must not let a page write that was open before.
-   */
-  #noteSchemaOfRoom(): void {
-    const { device, schema } = this.#options
-    const highest = device.rows.reduce((max, { source }) => Math.max(max, source.schema), schema)
-
-    this.#toleratedSchema ??= this.#hasNewerSchema ? schema : highest
-    this.#isOutdated ||= highest > this.#toleratedSchema
   }
 
   // ---- reading ----------------------------------------------------------------------------------
@@ -498,7 +426,7 @@ export class LogSync {
         this.#receivePage(connection, payload)
         break
       case 'denied':
-        void this.enqueue(() => this.#denied(connection, frame), connection)
+        void this.enqueue(() => this.#tryNextKey(connection, frame), connection)
         break
       case 'checkpointWanted':
         this.#startCheckpoint(connection, number)
@@ -550,6 +478,8 @@ export class LogSync {
       return this.#readDeleted(connection, page)
     }
 
+    // An entry can arrive without its envelopes. If the edge has some that we lack, we read those
+    // entries again.
     const hasEdgeMoreEnvelopes =
       page.version === roster.version && page.completeVersion > roster.completeVersion
     if (hasEdgeMoreEnvelopes) {
@@ -560,15 +490,18 @@ export class LogSync {
       return this.#pause('refused', missingKeysRefusal())
     }
 
-    if (this.#isGuest) {
+    if (this.#usesInvitation) {
       return this.#join(connection, page)
     }
 
+    // If a former identity of this user is still a member, we take its place first.
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) {
       return this.#takeOver(connection, page, takeOver)
     }
 
+    // We have no keys for the current epoch. A room's user asks the application's server for them,
+    // and anybody else has been removed.
     if (membership.keys === undefined && membership.group !== undefined) {
       return this.#renewGroup(connection, membership.group, page.version)
     }
@@ -577,10 +510,11 @@ export class LogSync {
       throw new SyncFailure('removed')
     }
 
-    this.#renewals = 0
+    this.#keyRequestCount = 0
     await this.#readContent(connection, page)
   }
 
+  /** Applies a page's entries. After the last page, the client is synced and starts to write. */
   async #readContent(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership, device } = this.#options
     const { roster } = membership
@@ -604,7 +538,7 @@ export class LogSync {
     }
 
     if (membership.group !== undefined) {
-      this.#noteSchemaOfRoom()
+      this.#schemaGuard.checkRoomLog()
     }
 
     // The edge may lack roster entries or envelopes that we have.
@@ -620,7 +554,7 @@ export class LogSync {
     this.#isCurrent = true
     this.isSynced = true
     this.#setConflict(false)
-    await this.#sendDue(connection)
+    await this.#sendDueChanges(connection)
   }
 
   /** A deleted document still moves to a new identity, which may want to undelete it. */
@@ -645,6 +579,9 @@ export class LogSync {
     this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
   }
 
+  /**
+   * Updates the schedule, the waiting `sync()` calls and the write problem after a page was read.
+   */
   #reviewPendingEdits(page: LogPage): void {
     const { device, appends } = this.#options
     if (page.checkpoint.length > 0) {
@@ -657,7 +594,7 @@ export class LogSync {
     }
 
     // Another writer may have stored the edits that the edge refused to take from us.
-    if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs > 0)) {
+    if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs !== IN_NEXT_ENTRY)) {
       this.#writeProblem = undefined
     }
   }
@@ -675,8 +612,10 @@ export class LogSync {
       throw new SyncFailure(result)
     }
 
+    // After `stale`, we read the newer roster and try again. Any other answer ends the use of the
+    // invitation, and a refusal also discards it.
     if (result !== 'stale') {
-      this.#isGuest = false
+      this.#usesInvitation = false
     }
 
     if (result !== 'stale' && result !== 'ok') {
@@ -691,11 +630,13 @@ export class LogSync {
     await this.#uploadRoster(connection, page.version)
     const result = await connection.append(entry)
 
-    throw new SyncFailure(result === 'not-allowed' ? 'refused' : result && PROBLEMS[result])
+    throw new SyncFailure(
+      result === 'not-allowed' ? 'refused' : result && PROBLEM_BY_RESULT[result],
+    )
   }
 
   /** The edge has refused our access key. We try the next one that we have, if any. */
-  async #denied(
+  async #tryNextKey(
     connection: LogConnection,
     { number: version, payload }: DocumentFrame,
   ): Promise<void> {
@@ -709,8 +650,10 @@ export class LogSync {
     }
 
     if (version < membership.roster.version) {
+      // The edge cannot know our key yet, because the document is new or the edge has lost data.
       await this.#uploadRoster(connection, version)
     } else if (membership.invitation === undefined) {
+      // We try our own key, each former identity's, and our own once more. Then we give up.
       this.#denials.push(denial)
       const formerCount = membership.former.length
       const isLast = formerCount === 0 || this.#denials.length > formerCount + 1
@@ -728,11 +671,11 @@ export class LogSync {
     } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's
       // key and this client's own key.
-      if (this.#isGuest) {
+      if (this.#usesInvitation) {
         membership.invitation = undefined
       }
 
-      this.#isGuest = !this.#isGuest
+      this.#usesInvitation = !this.#usesInvitation
     }
 
     connection.send(this.readFrame)
@@ -740,7 +683,8 @@ export class LogSync {
 
   /**
    * Gets the current key of a room's document, and reads on over the same socket. If the edge's
-   * roster is older than ours, it is the edge that is out of date.
+   * roster is older than ours, it is the edge that is out of date. `edgeVersion` is undefined if
+   * the edge has only objected to our role.
    */
   async #renewGroup(
     connection: LogConnection,
@@ -760,7 +704,7 @@ export class LogSync {
     }
 
     const deniedId = membership.self.id
-    this.#renewals += 1
+    this.#keyRequestCount += 1
 
     try {
       await membership.renewGroup(group)
@@ -772,10 +716,11 @@ export class LogSync {
       connection.check()
 
       // Right after a revocation, even a new token of a user who is still admitted can be too old.
+      // So `token-expired` is worth another attempt.
       const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
       const isPermanent =
         isRefused || error.code === 'deleted' || error.reason === 'identity-replaced'
-      const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
+      const waitMs = backoffMs(this.#keyRequestCount - 1, RESTART_MS, DOCUMENT_RETRY_MS)
 
       return this.#pause('refused', { error, isPermanent }, waitMs)
     }
@@ -784,8 +729,8 @@ export class LogSync {
 
     // Any number of rotations can follow each other, so a new key is always worth trying.
     if (!equalBytes(membership.self.id, deniedId)) {
-      this.#renewals = 0
-    } else if (this.#renewals % RENEWALS_MAX === 0) {
+      this.#keyRequestCount = 0
+    } else if (this.#keyRequestCount % RENEWALS_MAX === 0) {
       return this.#pause('refused', deniedKeyRefusal())
     }
 
@@ -807,7 +752,7 @@ export class LogSync {
 
       if (result !== 'ok') {
         const isOutOfSpace = result === 'over-quota' || result === 'quota'
-        const problem = isOutOfSpace ? PROBLEMS[result] : undefined
+        const problem = isOutOfSpace ? PROBLEM_BY_RESULT[result] : undefined
         throw this.#rosterFailure(problem ?? 'refused')
       }
     }
@@ -837,7 +782,8 @@ export class LogSync {
 
   // ---- writing ----------------------------------------------------------------------------------
 
-  async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
+  /** Sends the next roster change if there is one, and otherwise the edits that are due. */
+  async #sendDueChanges(connection: LogConnection, { isUrgent = false } = {}): Promise<void> {
     if (!this.#isCurrent || connection.isBehind) {
       return
     }
@@ -849,21 +795,25 @@ export class LogSync {
 
     const { device, time } = this.#options
 
-    // Until we have read our last entry, its edits still look unsent.
-    const isAwaited =
+    // A waiting `sync()` makes its edits due at once. But until we have read our last entry back,
+    // its edits still look unsent, and must not be appended twice.
+    const isSyncWaiting =
       connection.hasReadToResult &&
       this.#writeProblem === undefined &&
       [...this.#syncRequests].some((request) => !this.#isLogged(request))
-    const isDue = isUrgent || isAwaited || this.#dueAtMs <= time.nowMs()
+    const isDue = isUrgent || isSyncWaiting || this.#dueAtMs <= time.nowMs()
     if (isDue && device.pending.size > 0 && this.mayAppend) {
-      await this.#appendEdits(connection, isUrgent || isAwaited)
+      await this.#appendEdits(connection, { isUrgent: isUrgent || isSyncWaiting })
     }
 
     this.schedule()
     await this.#finishSyncRequests(connection)
   }
 
-  async #appendEdits(connection: LogConnection, isUrgent: boolean): Promise<void> {
+  async #appendEdits(
+    connection: LogConnection,
+    { isUrgent }: { isUrgent: boolean },
+  ): Promise<void> {
     const { device, time, appends, membership, schema } = this.#options
     if (appends.isRepairPaused(time.nowMs())) {
       return
@@ -871,7 +821,7 @@ export class LogSync {
 
     appends.fillEntry(time.nowMs(), { isUrgent })
 
-    const edit = device.nextEdit(0, this.#options.difference())
+    const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.difference())
     if (edit === undefined) {
       return
     }
@@ -881,11 +831,12 @@ export class LogSync {
       return
     }
 
+    // An admin who has yet to rotate the keys sends nothing, and reports why the rotation failed.
     const requests = [...this.#syncRequests]
     const result = membership.mustRotate
       ? this.rotationResult
       : await this.#content.append(connection, edit, schema)
-    this.#writeProblem = result && PROBLEMS[result]
+    this.#writeProblem = result && PROBLEM_BY_RESULT[result]
     appends.appended(time.nowMs(), { isRefused: this.#writeProblem !== undefined })
 
     for (const request of requests) {
@@ -898,7 +849,10 @@ export class LogSync {
     return this.checkpointWritten !== undefined && edit.length > CHUNK_BYTES / 2
   }
 
-  /** If pages are still waiting to be read, reading the last of them calls this again. */
+  /**
+   * Resolves the calls of `sync()` whose edits are in the log. Each also needs an answer that the
+   * edge sent after the call, and all pages before it. Reading the last of those calls this again.
+   */
   async #finishSyncRequests(connection: LogConnection): Promise<void> {
     const requests = [...this.#syncRequests].filter((request) => this.#isLogged(request))
     if (requests.some(({ isAnswered }) => !isAnswered)) {
@@ -925,19 +879,21 @@ export class LogSync {
    */
   async #changeRoster(connection: LogConnection): Promise<boolean> {
     const { membership, device, dateMs } = this.#options
-    const append = (entry: LogEntry) => connection.append(entry, undefined, device.position.seq + 1)
+    const append = (entry: LogEntry) =>
+      connection.append(entry, { unreadSeq: device.position.seq + 1 })
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
 
     // Joining and rotating the keys happen without a call from the application.
-    const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
-    const dueResult = due && (await append(due))
-    this.rotationResult = due?.kind === 'remove' ? dueResult : undefined
+    const automatic = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
+    const automaticResult = automatic && (await append(automatic))
+    this.rotationResult = automatic?.kind === 'remove' ? automaticResult : undefined
 
-    if (isChange(dueResult)) {
+    if (isChange(automaticResult)) {
       return true
     }
 
-    if (due?.kind === 'join' && dueResult !== 'quota') {
+    // The edge has refused the invitation for good, so we stop trying it.
+    if (automatic?.kind === 'join' && automaticResult !== 'quota') {
       membership.invitation = undefined
     }
 
@@ -966,6 +922,8 @@ export class LogSync {
 
     return false
   }
+
+  // ---- checkpoints ------------------------------------------------------------------------------
 
   /** `base` is the seq of the checkpoint that the edge wants to have replaced. */
   #startCheckpoint(connection: LogConnection, base: number, merged?: MergedLog): void {
@@ -1065,55 +1023,4 @@ export class LogSync {
       run()
     })
   }
-}
-
-function toProblem(error: unknown): DocumentProblem | undefined {
-  if (error instanceof SyncFailure) {
-    return error.problem
-  }
-
-  if (!(error instanceof WireError)) {
-    return 'internal'
-  }
-
-  return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
-}
-
-function missingKeysRefusal(): Refusal {
-  const message = "the edge sent the roster without this member's keys"
-  const hint = 'They come back when a member who has them opens the document.'
-  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
-}
-
-function deniedKeyRefusal(): Refusal {
-  const message = "the edge denies the key that the application's server has for this room"
-  const hint = 'After a restore from a backup, this ends when a writer opens the document.'
-  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
-}
-
-function replacedRefusal(): Refusal {
-  const error = new WaypostError(
-    'identity-conflict',
-    'this membership has moved to another identity',
-    {
-      reason: 'identity-replaced',
-      hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
-    },
-  )
-
-  return { error, isPermanent: false }
-}
-
-function refusedChangeError(result: RequestResult): WaypostError {
-  if (result === 'quota') {
-    return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
-  }
-
-  if (result === 'over-quota') {
-    return new WaypostError('too-large', 'the document is full', {
-      hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
-    })
-  }
-
-  return new WaypostError('not-allowed', 'the edge refused the change')
 }

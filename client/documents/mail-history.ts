@@ -105,10 +105,11 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel<Content>
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
-  readonly #stored
+  readonly #storedMessages
+  /** The state of each message that is no longer `pending` or `unread`. */
   readonly #states
-  readonly #deleted
-  #messages: readonly HistoryMessage<Content>[] | undefined
+  readonly #deletedKeys
+  #cachedList: readonly HistoryMessage<Content>[] | undefined
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
@@ -116,19 +117,19 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const { doc, signal } = document
     this.#document = document
     this.#channel = channel
-    this.#stored = doc.getMap<StoredMessage<Content>>('messages')
+    this.#storedMessages = doc.getMap<StoredMessage<Content>>('messages')
     this.#states = doc.getMap<HistoryMessage['state']>('states')
-    this.#deleted = doc.getMap<true>('deleted')
+    this.#deletedKeys = doc.getMap<true>('deleted')
     signal.throwIfAborted()
 
     // A device that did not know of a deletion may have stored the message again.
-    const revived = [...this.#stored.keys()].filter((key) => this.#deleted.has(key))
+    const revived = [...this.#storedMessages.keys()].filter((key) => this.#deletedKeys.has(key))
     for (const key of revived) {
       this.delete(key)
     }
 
     const changed = () => {
-      this.#messages = undefined
+      this.#cachedList = undefined
       this.#listeners.emit('change')
     }
     doc.on('update', changed)
@@ -150,8 +151,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   get messages(): readonly HistoryMessage<Content>[] {
-    this.#messages ??= [...this.#stored]
-      .filter(([id]) => !this.#deleted.has(id))
+    this.#cachedList ??= [...this.#storedMessages]
+      .filter(([id]) => !this.#deletedKeys.has(id))
       .sort(([oneId, one], [otherId, other]) => {
         return one.sentAtMs - other.sentAtMs || (oneId < otherId ? -1 : 1)
       })
@@ -160,7 +161,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
         return { id, userId, isOwn, content, sentAt: new Date(sentAtMs), state }
       })
 
-    return this.#messages
+    return this.#cachedList
   }
 
   async send(content: Content, options: { readonly to: { readonly userId: string } }) {
@@ -204,8 +205,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     this.#document.signal.throwIfAborted()
 
     this.#document.doc.transact(() => {
-      this.#deleted.set(id, true)
-      this.#stored.delete(id)
+      this.#deletedKeys.set(id, true)
+      this.#storedMessages.delete(id)
       this.#states.delete(id)
     })
   }
@@ -216,6 +217,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   #listen(): () => void {
     const stopMessages = this.#channel.on('message', async (content, { id, from, to, sentAt }) => {
+      // Only a copy of what the user has sent from another device names a recipient.
       const isOwn = to !== undefined
       const key = isOwn ? ownKey(id) : `received ${from.userId ?? from.id} ${id}`
       this.#store(key, { userId: (to ?? from).userId, isOwn, content, sentAtMs: sentAt.getTime() })
@@ -225,7 +227,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     })
 
     const stopReceipts = this.#channel.on('receipt', ({ id, state }) => {
-      // `read` only means that the recipient's history has stored the message.
+      // `delivered` is final. A `read` receipt counts as that too, because it only means that the
+      // recipient's history has stored the message.
       if (this.#states.get(ownKey(id)) !== 'delivered') {
         this.#states.set(ownKey(id), state === 'read' ? 'delivered' : state)
       }
@@ -238,8 +241,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #store(key: string, message: StoredMessage<Content>): void {
-    if (!this.#stored.has(key) && !this.#deleted.has(key)) {
-      this.#stored.set(key, message)
+    if (!this.#storedMessages.has(key) && !this.#deletedKeys.has(key)) {
+      this.#storedMessages.set(key, message)
     }
   }
 

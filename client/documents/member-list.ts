@@ -1,5 +1,8 @@
 // Implements `document.members`: it names the user behind each member, and turns the application's
 // calls into changes of the roster.
+//
+// The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
+// *share* puts the document into the list of a user who has been added.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -13,9 +16,9 @@ import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '..
 import { getExtensions } from '../core/internals.ts'
 import type { DocumentMembers, Member, Role } from './api.ts'
 import { formatUrl, parseId, parseUrl } from './document-url.ts'
-import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'
 import type { Replica } from './replica.ts'
+import type { RosterTask } from './sync-types.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 const INVITATION_SEED_BYTES = 32
@@ -39,7 +42,7 @@ export interface Sharing {
   withdraw(id: PeerId): Promise<void>
 }
 
-type Person = Parameters<DocumentMembers['add']>[0]
+type UserOrPeer = Parameters<DocumentMembers['add']>[0]
 
 export class MemberList implements DocumentMembers {
   /** Resolves to the name that invite URLs carry. */
@@ -70,11 +73,11 @@ export class MemberList implements DocumentMembers {
     this.identifyMembers()
   }
 
-  add(who: Person, role: Role, options?: CallOptions): Promise<void> {
+  add(who: UserOrPeer, role: Role, options?: CallOptions): Promise<void> {
     return this.#document.within('add', (limits) => this.#add(who, role, limits), options)
   }
 
-  remove(who: Person, options?: CallOptions): Promise<void> {
+  remove(who: UserOrPeer, options?: CallOptions): Promise<void> {
     return this.#document.within('remove', (limits) => this.#remove(who, limits), options)
   }
 
@@ -98,7 +101,10 @@ export class MemberList implements DocumentMembers {
     return hasUsers ? this.#sharing?.() : undefined
   }
 
-  /** A lookup that fails is repeated when the document reconnects or its members change. */
+  /**
+   * Looks up each member's user in the background, and reports a change of the list. A lookup that
+   * fails is repeated when the document reconnects or its members change.
+   */
   identifyMembers(): void {
     const identify = async () => {
       for (const { id, userId } of this.list()) {
@@ -125,7 +131,8 @@ export class MemberList implements DocumentMembers {
     this.#lookups.run(identify).catch(this.#host.report.failure('looking up members'))
   }
 
-  async #find(who: Person): Promise<UserRecord | undefined> {
+  /** Resolves to undefined if a peer id belongs to no user that we can find. */
+  async #findUser(who: UserOrPeer): Promise<UserRecord | undefined> {
     if (typeof who !== 'string') {
       const sharing = await this.#sharing?.()
       return sharing?.find(who.userId)
@@ -138,7 +145,7 @@ export class MemberList implements DocumentMembers {
     return userId === undefined ? undefined : directory?.find(userId)
   }
 
-  async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
+  async #add(who: UserOrPeer, role: Role, limits: CallOptions): Promise<void> {
     this.requireMemberList('add')
     checkChoice('add: role', role, ROLES)
 
@@ -151,14 +158,17 @@ export class MemberList implements DocumentMembers {
     const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
       const build = () =>
         membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
-      await this.#change('add', build, limits)
+      await this.#changeRoster('add', build, limits)
 
       // A member that has moved to another key needs no share.
       return membership.roster.find(identity.id) !== undefined
     }
 
-    const user = await this.#find(who)
-    if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
+    const user = await this.#findUser(who)
+
+    // A peer id stands for its user only if it is that user's current identity.
+    const namesCurrentIdentity = typeof who !== 'string' || user?.id === who
+    if (user !== undefined && namesCurrentIdentity) {
       const sharing = await this.#sharing?.()
       return sharing?.share(user, (identity) => add(identity, user.previousIds))
     }
@@ -186,16 +196,17 @@ export class MemberList implements DocumentMembers {
     const name = await this.findName()
 
     const build = () => this.#replica.membership.invite(guest, role, wallClockMs())
-    await this.#change('invite', build, options)
+    await this.#changeRoster('invite', build, options)
 
     return formatUrl({ id: parseId(this.#document.id), seed, name })
   }
 
-  async #remove(who: Person, limits: CallOptions): Promise<void> {
+  async #remove(who: UserOrPeer, limits: CallOptions): Promise<void> {
     this.requireMemberList('remove')
     const { membership } = this.#replica
     const { suite, self } = this.#host
 
+    // `who` is an invite URL, a peer id or a user.
     const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
     const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
     const userId = typeof who === 'string' ? undefined : who?.userId
@@ -211,8 +222,9 @@ export class MemberList implements DocumentMembers {
       peers = (await sharing?.keysOf(userId)) ?? []
     }
 
+    // Removing oneself is leaving, which needs no admin.
     if (peers.includes(self.id)) {
-      return this.#change('remove', () => membership.leave(), limits)
+      return this.#changeRoster('remove', () => membership.leave(), limits)
     }
 
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
@@ -223,6 +235,8 @@ export class MemberList implements DocumentMembers {
       const [slot] = ids.flatMap((id) => membership.roster.follow(id))
       removed = slot ?? removed
 
+      // Somebody may use an invitation while we cancel it. Its slot has then ended with a `join`,
+      // and the call must not seem to have succeeded.
       const isUsedInvitation =
         removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
       if (removed && !isUsedInvitation) {
@@ -234,7 +248,7 @@ export class MemberList implements DocumentMembers {
       })
     }
 
-    await this.#change('remove', build, limits)
+    await this.#changeRoster('remove', build, limits)
 
     if (removed) {
       await this.withdrawShare(removed)
@@ -255,6 +269,7 @@ export class MemberList implements DocumentMembers {
       .catch(this.#host.report.failure('withdrawing a share'))
   }
 
+  /** Throws for a room's document and for one with a password, whose users are not listed. */
   requireMemberList(what: string): void {
     const { room, hasPassword } = this.#replica.membership
     if (room !== undefined) {
@@ -270,7 +285,11 @@ export class MemberList implements DocumentMembers {
     }
   }
 
-  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
+  async #changeRoster(
+    what: string,
+    build: RosterTask['build'],
+    options?: CallOptions,
+  ): Promise<void> {
     this.requireMemberList(what)
     return this.#document.changeRoster(what, build, options)
   }

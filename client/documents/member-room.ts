@@ -26,7 +26,10 @@ import type { Replica } from './replica.ts'
  */
 const LINKS_MAX = 3
 
-/** Resolves to a function that leaves the room. */
+/**
+ * Calls `changed` when a peer starts or stops counting as a member, or its rights change. Resolves
+ * to a function that leaves the room.
+ */
 export async function joinMemberRoom(
   host: FeatureHost,
   { membership, log, id: documentId }: Replica,
@@ -34,14 +37,19 @@ export async function joinMemberRoom(
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
   const members = new Map<string, Endpoint>()
+
+  // The peers that have left the room, but still count as members.
   const departed = new Map<string, Endpoint>()
+
+  // True while we are disconnected from the room ourselves.
   let isInterrupted = false
 
-  const forgetDeparted = () => {
+  const dropDepartedPeers = () => {
     for (const endpoint of departed.values()) {
       const link = getLinks(host).find(endpoint)
       const isEdgeOpen = endpoint.access === undefined
-      if (link?.isReachable && (isInterrupted || isEdgeOpen)) {
+      const mayOnlyHaveLostEdge = isInterrupted || isEdgeOpen
+      if (link?.isReachable && mayOnlyHaveLostEdge) {
         continue
       }
 
@@ -50,15 +58,16 @@ export async function joinMemberRoom(
     }
   }
 
-  const hold = (endpoint: Endpoint): unknown => holder.hold(endpoint, () => room.connect(endpoint))
+  const keepLinkTo = (endpoint: Endpoint): unknown =>
+    holder.hold(endpoint, () => room.connect(endpoint))
   const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
-      // Use a timer rather than a microtask, so that frames already on their way can revive the
-      // link first.
+      // Reconnect a failed link. Use a timer rather than a microtask, so that frames already on
+      // their way can revive it first.
       if (state === 'failed') {
         setAlarm(nowMs(), () => {
           if (members.has(endpoint.connectionId)) {
-            hold(endpoint)
+            keepLinkTo(endpoint)
           }
         })
       }
@@ -92,17 +101,17 @@ export async function joinMemberRoom(
     },
     joined: () => {
       for (const endpoint of [...members.values()].slice(-LINKS_MAX)) {
-        hold(endpoint)
+        keepLinkTo(endpoint)
       }
     },
     memberLeft: (endpoint) => {
       members.delete(endpoint.connectionId)
       departed.set(endpoint.connectionId, endpoint)
-      forgetDeparted()
+      dropDepartedPeers()
     },
     interrupted: (isNowInterrupted) => {
       isInterrupted = isNowInterrupted
-      forgetDeparted()
+      dropDepartedPeers()
     },
     // Without the room we would not learn about revoked members, so stop trusting every member.
     // Updates still go through the log.

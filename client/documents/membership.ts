@@ -4,6 +4,10 @@
 // Only the edge decides the order of roster entries. A member could sign two entries for the same
 // version and give one of them to a peer, so an entry from a peer is provisional until the edge
 // confirms it. A removal is final immediately, because only an admin can sign one.
+//
+// The *roster* is the document's signed list of members and invitations, with a *slot* for each.
+// Each removal starts an *epoch* with new keys, and an *envelope* holds those for one slot. A
+// *former* identity is one that this user has replaced.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -32,6 +36,7 @@ import {
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
+import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import type { DeviceLog } from './device-log.ts'
 
 /**
@@ -39,35 +44,6 @@ import type { DeviceLog } from './device-log.ts'
  * become void, and the remaining writers append their content again.
  */
 const RETAINED_ENTRIES_MAX = 8_192
-
-/** The id of a document, and the keys that open it. */
-export interface DocumentAccess {
-  readonly id: Uint8Array
-  readonly self: MemberKeys
-  /**
-   * Set if this client may create the document. All users of a password share one slot, which has
-   * no admin rights.
-   */
-  readonly creation?: { readonly salt: Uint8Array; readonly role: DocumentRole }
-  readonly invitation?: MemberKeys
-  /**
-   * The keys of identities that this one has replaced. If one of them is still a member, this
-   * client takes its place.
-   */
-  readonly former?: readonly MemberKeys[]
-  /** Set for a room's document. */
-  readonly room?: { readonly name: string; readonly password?: string | undefined }
-  /** Set if `self` is the key of a group, which the application's server has supplied. */
-  readonly group?: GroupAccess
-  /** True for the application's server, which is the only admin of a room's document. */
-  readonly isServer?: boolean
-}
-
-export interface GroupAccess {
-  readonly role: GroupRole
-  /** Asks the application's server for the current key, because the edge has denied this one. */
-  renew(): Promise<{ readonly self: MemberKeys; readonly group: GroupAccess }>
-}
 
 /**
  * `signature` is the identity's signature over its sealing key. Keys that come from the roster need
@@ -103,11 +79,11 @@ export class Membership {
   readonly #suite: Suite
   readonly #device: DeviceLog
   /** The slot and epoch for which `epochs` was last decrypted. */
-  #openedFor = ''
+  #decryptedFor: string | undefined
   /** The newest version that the edge has confirmed to this device. */
-  #confirmed = 0
+  #confirmedVersion = 0
   /** The hash of the last edit that this tab signed. */
-  #lastEdit = ZERO_HASH
+  #lastEditHash = ZERO_HASH
 
   constructor(
     suite: Suite,
@@ -124,6 +100,8 @@ export class Membership {
     this.#suite = suite
     this.#device = device
   }
+
+  // ---- this client's role and keys --------------------------------------------------------------
 
   get slot(): RosterSlot | undefined {
     return this.roster.find(this.self.id)
@@ -142,14 +120,17 @@ export class Membership {
     return this.role === 'read'
   }
 
-  /** In all other documents, the creator is an admin. */
+  /**
+   * True for a password-protected document, whose users share the creator's slot. In all other
+   * documents, the creator is an admin.
+   */
   get hasPassword(): boolean {
     return this.roster.slots[0]?.role === 'write'
   }
 
   /** False while the roster has entries that the edge has not confirmed, and may still refuse. */
   get isConfirmed(): boolean {
-    return this.#confirmed >= this.roster.version
+    return this.#confirmedVersion >= this.roster.version
   }
 
   /** The keys of the current epoch. */
@@ -193,6 +174,8 @@ export class Membership {
     return this.roster.hashAt(this.roster.version)
   }
 
+  // ---- following the roster ---------------------------------------------------------------------
+
   /**
    * Loads the stored roster entries, which were verified when they arrived. Creates the document if
    * there are no entries and `creation` is set. `confirmed` is the hash of the newest entry that
@@ -211,7 +194,8 @@ export class Membership {
       }
     }
 
-    this.#confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
+    this.#confirmedVersion =
+      this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
 
     if (this.roster.version > 0 || creation === undefined) {
       return
@@ -233,7 +217,7 @@ export class Membership {
     isAllowed?: (entry: LogEntry) => boolean,
   ): Promise<boolean> {
     const { roster, signatures } = this
-    const before = roster.version
+    const versionBefore = roster.version
 
     try {
       const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
@@ -261,7 +245,7 @@ export class Membership {
       return true
     } finally {
       await this.openKeys()
-      if (roster.version > before) {
+      if (roster.version > versionBefore) {
         this.onChange()
       }
     }
@@ -275,11 +259,11 @@ export class Membership {
 
   /** Records that the edge's roster matches this client's roster up to the given version. */
   confirm(version: number): void {
-    if (version <= this.#confirmed) {
+    if (version <= this.#confirmedVersion) {
       return
     }
 
-    this.#confirmed = version
+    this.#confirmedVersion = version
     this.#device.saveConfirmedHash(this.roster.hashAt(version))
   }
 
@@ -288,19 +272,19 @@ export class Membership {
    * any. Their stored copies are overwritten when the edge's entries arrive.
    */
   dropProvisional(): boolean {
-    return this.roster.rewind(this.#confirmed)
+    return this.roster.rewind(this.#confirmedVersion)
   }
 
   /** Decrypts this client's keys, unless the roster has no newer ones than before. */
   async openKeys(): Promise<void> {
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
     const slotAndEpoch = `${slot?.number} ${slot?.envelope?.epoch}`
-    if (slot === undefined || slotAndEpoch === this.#openedFor || this.lacksEnvelope) {
+    if (slot === undefined || slotAndEpoch === this.#decryptedFor || this.lacksEnvelope) {
       return
     }
 
     this.epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
-    this.#openedFor = slotAndEpoch
+    this.#decryptedFor = slotAndEpoch
   }
 
   /**
@@ -313,8 +297,10 @@ export class Membership {
 
     this.self = next.self
     this.group = next.group
-    this.#openedFor = ''
+    this.#decryptedFor = undefined
   }
+
+  // ---- making entries ---------------------------------------------------------------------------
 
   /**
    * Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them.
@@ -331,13 +317,13 @@ export class Membership {
       schema,
       version: roster.version,
       signer: roster.find(signer.id)?.number ?? 0,
-      previous: isEdit ? this.#lastEdit : this.#lastHash,
+      previous: isEdit ? this.#lastEditHash : this.#lastHash,
       body,
     }
 
     const entry = await this.signatures.sign(signer.key, fields, envelopes)
     if (isEdit) {
-      this.#lastEdit = entry.hash
+      this.#lastEditHash = entry.hash
     }
 
     return entry
@@ -381,31 +367,31 @@ export class Membership {
     const keys = this.#requireAdminKeys()
     const own = this.roster.follow(identity.id)
     const previous = previousIds.flatMap((id) => this.roster.follow(id))
-    const before =
+    const slotToChange =
       own.find((slot) => slot.role !== role) ??
       previous.find((slot) => isLowerRole(role, slot.role))
 
-    // A demotion is complete only after the rotation, because until then the member still has the
-    // write key.
-    if (before === undefined && own.length > 0) {
+    // The member already has this role. But a demotion is complete only after a rotation, because
+    // until then the member still has the write key.
+    if (slotToChange === undefined && own.length > 0) {
       const wasDemoted = [...own, ...previous].some(({ isDemoted }) => isDemoted)
       return wasDemoted ? this.remove(undefined, nowMs) : undefined
     }
 
-    if (before === this.slot) {
+    if (slotToChange === this.slot) {
       throw new WaypostError('not-allowed', 'an admin cannot change their own role')
     }
 
-    if (before === undefined) {
+    if (slotToChange === undefined) {
       this.#checkCapacity()
     }
 
     // A new member has no access key. The hash is random, because the roster refuses one that
     // another member already has.
-    const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
+    const record = slotToChange ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     const envelopeHash = await this.#suite.hash.sha256(envelope)
-    const proof = before ? NO_BYTES : (identity.signature ?? NO_BYTES)
+    const proof = slotToChange ? NO_BYTES : (identity.signature ?? NO_BYTES)
 
     const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
     return this.sign('add', body, { envelopes: [envelope] })
@@ -429,6 +415,7 @@ export class Membership {
     return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
   }
 
+  /** Uses this client's invitation, if it has one that is still in the roster. */
   async join(): Promise<LogEntry | undefined> {
     const { invitation, roster, slot } = this
     const offered = invitation && roster.find(invitation.id)
@@ -525,6 +512,10 @@ export class Membership {
     return target === undefined ? undefined : this.#rotate([target], nowMs)
   }
 
+  /**
+   * Builds the `remove` entry that ends these slots, and gives new keys to all that stay. Expired
+   * invitations end with them.
+   */
   async #rotate(removed: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
     const oldKeys = this.#requireAdminKeys()
     const { active, members } = this.roster

@@ -1,19 +1,24 @@
 // Opens a handle on a document whose id and keys are known, or about to be.
+//
+// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. An *early*
+// document is one that the page has shown from storage before the client started. The *catalogue*
+// is the private document that lists all of the user's other documents.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
+import type { CatalogueNote } from './catalogue-notes.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
 import { connectHandles, createHandleApi, reportLossOnClose } from './document-handle.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
-import type { DocumentAccess } from './membership.ts'
-import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
+import { OpenDocuments } from './open-documents.ts'
 import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
 import { callLimits, type SyncedDocument } from './synced-document.ts'
 
@@ -25,6 +30,10 @@ export interface FoundDocument {
   readonly wasDeleted?: boolean
 }
 
+/**
+ * All handles on a document share it, so `create` runs for the first caller only, and `api` for
+ * each.
+ */
 export async function openFound(
   host: FeatureHost,
   found: Promise<FoundDocument>,
@@ -47,9 +56,11 @@ export async function openFound(
       const early = claimEarlyDocument(host.waypost, toBase64url(access.id))
       early?.hold(resource)
 
-      const { replica, note } = await load(host, settings, await found, early).finally(() => {
-        early?.release().catch(reportUncaught)
-      })
+      const { replica, recordInCatalogue } = await load(host, settings, await found, early).finally(
+        () => {
+          early?.release().catch(reportUncaught)
+        },
+      )
       resource.timeoutError = (timeoutMs) =>
         callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
 
@@ -58,14 +69,14 @@ export async function openFound(
         access,
         replica,
         { signal: resource.closed, timeoutMs: Infinity },
-        note,
+        recordInCatalogue,
       )
 
-      connectHandles(resource, document, options.doc === undefined)
+      connectHandles(resource, document, { ownsDoc: options.doc === undefined })
 
       enableSharing(documents, document, (await found).origin.name)
       void documents.syncWithPeers(document)
-      note()
+      recordInCatalogue()
 
       if (host.self.isPersistent) {
         syncInBackground(documents)
@@ -113,12 +124,15 @@ function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?
       return name
     }
 
-    const { listedName } = await loadCatalogue()
-    return listedName(documents, document.id, 0)
+    const { LOCAL_COPY_ONLY, listedName } = await loadCatalogue()
+    return listedName(documents, document.id, LOCAL_COPY_ONLY)
   }
 }
 
-/** Loads a document from this device. The returned `note` function records it in the catalogue. */
+/**
+ * Loads a document from this device. `recordInCatalogue` is called when it opens and when it
+ * closes.
+ */
 async function load(
   host: FeatureHost,
   settings: DocumentSettings,
@@ -135,9 +149,9 @@ async function load(
     )
   }
 
-  const first =
+  const initialOption =
     initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const replica = await documents.load(access, { doc, schema, early, ...first })
+  const replica = await documents.load(access, { doc, schema, early, ...initialOption })
 
   // The others must not see us without our initial presence.
   const { id, connectionId, userId } = host.waypost
@@ -150,13 +164,13 @@ async function load(
     ...origin,
   }
 
-  const note = () => {
+  const recordInCatalogue = () => {
     const { membership, log, device } = replica
     if (membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)) {
       return
     }
 
-    documents.note(access, {
+    documents.notes.add(access, {
       ...item,
       bytes: device.rows.reduce((sum, { update }) => sum + update.length, 0),
       isUnlisted: !listed,
@@ -166,7 +180,7 @@ async function load(
     })
   }
 
-  return { replica, note }
+  return { replica, recordInCatalogue }
 }
 
 /**

@@ -23,6 +23,9 @@ import type { Replica } from './replica.ts'
 /** The members' room is named after the first 22 characters of the tag, which hold 132 bits. */
 const ROOM_NAME_LENGTH = 22
 
+/** The denied rights of a peer to whom nothing is denied. */
+const ALL_RIGHTS = 0
+
 export class PeerLinks {
   readonly #host: FeatureHost
   readonly #replica: Replica
@@ -36,7 +39,8 @@ export class PeerLinks {
   #tabs: BroadcastChannel | undefined
   /** The peers from the members' room that still count as members, by connection id. */
   readonly #members = new Map<string, Endpoint>()
-  #leaveRoom: Promise<(() => void) | undefined> | undefined
+  /** Set once we join the members' room. It resolves to the function that leaves it. */
+  #joiningRoom: Promise<(() => void) | undefined> | undefined
 
   /** Resolves to undefined if this client does not have the document's key. */
   static async open(host: FeatureHost, replica: Replica): Promise<PeerLinks | undefined> {
@@ -47,6 +51,7 @@ export class PeerLinks {
       return new PeerLinks(host, replica, tag)
     }
 
+    // The keys of the first epoch are the only ones that every member has, whenever it joined.
     const firstKey = replica.membership.epochs[0]?.readKey
     if (firstKey === undefined) {
       return undefined
@@ -73,7 +78,7 @@ export class PeerLinks {
     const peer = {
       name: OTHER_TABS,
       id: host.self.bytes,
-      denied: () => 0,
+      denied: () => ALL_RIGHTS,
       send: (message: Uint8Array) => this.#tabs?.postMessage(message),
     }
 
@@ -102,7 +107,7 @@ export class PeerLinks {
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
-      denied: () => this.#deniedTo(endpoint),
+      denied: () => this.#findDeniedRights(endpoint),
       contact: () => this.#describe(endpoint),
       send,
     }
@@ -121,18 +126,21 @@ export class PeerLinks {
     const linked = this.#roomMembers.filter(({ connectionId }) => this.#peers.has(connectionId))
     for (const member of this.#members.values()) {
       if (!linked.some(({ connectionId }) => connectionId === member.connectionId)) {
-        this.#memberChanged(member, false)
+        this.#memberChanged(member, { isMember: false })
       }
     }
 
     for (const member of linked) {
       if (!this.#members.has(member.connectionId)) {
-        this.#memberChanged(member, true)
+        this.#memberChanged(member, { isMember: true })
       }
     }
   }
 
-  /** Members who do not know the document's password could use our messages to test guesses. */
+  /**
+   * The members of the application's room, if we have joined it with this document's password.
+   * Members who do not know that password could use our messages to test guesses.
+   */
   get #roomMembers(): readonly Endpoint[] {
     const { room } = this.#replica.membership
     const joined = room && getRooms(this.#host).get(room.name)
@@ -147,28 +155,30 @@ export class PeerLinks {
       : { id, userId: getExtensions(this.#host).userOfKey?.(id) }
   }
 
-  #deniedTo({ id, connectionId }: Endpoint): number | undefined {
+  /** Returns the rights that a peer lacks, or undefined if we must not sync with it at all. */
+  #findDeniedRights({ id, connectionId }: Endpoint): number | undefined {
     if (this.#replica.membership.room !== undefined) {
       const current = this.#roomMembers.find((member) => member.connectionId === connectionId)
-      return current?.id === id ? (current.access?.denied ?? 0) : undefined
+      return current?.id === id ? (current.access?.denied ?? ALL_RIGHTS) : undefined
     }
 
     const member = this.#members.get(connectionId)
     if (member?.id === id) {
-      return member.access?.denied ?? 0
+      return member.access?.denied ?? ALL_RIGHTS
     }
 
     // Send nothing to peers outside the members' room, because any message would let them test
     // password guesses. On an open edge, a document without a password is protected by its roster
     // alone.
-    return this.#replica.membership.hasPassword || this.#host.edge.checksAccess ? undefined : 0
+    const needsRoom = this.#replica.membership.hasPassword || this.#host.edge.checksAccess
+    return needsRoom ? undefined : ALL_RIGHTS
   }
 
   /**
    * Called when a peer enters the members' room, its rights change, or it stops counting as a
    * member.
    */
-  #memberChanged(endpoint: Endpoint, isMember: boolean): void {
+  #memberChanged(endpoint: Endpoint, { isMember }: { isMember: boolean }): void {
     const { connectionId } = endpoint
     if (!isMember) {
       this.#members.delete(connectionId)
@@ -199,19 +209,19 @@ export class PeerLinks {
       return
     }
 
-    this.#leaveRoom ??= loadCode(() => import('./member-room.ts'))
+    this.#joiningRoom ??= loadCode(() => import('./member-room.ts'))
       .then((code) =>
         code.joinMemberRoom(
           this.#host,
           this.#replica,
           toBase64url(this.#tag).slice(0, ROOM_NAME_LENGTH),
-          (endpoint, isMember) => this.#memberChanged(endpoint, isMember),
+          (endpoint, isMember) => this.#memberChanged(endpoint, { isMember }),
         ),
       )
       // The module failed to load. Updates still go through the edge, and the next change retries
       // the import.
       .catch((error) => {
-        this.#leaveRoom = undefined
+        this.#joiningRoom = undefined
         return this.#host.report.failure("joining the members' room")(error)
       })
   }
@@ -220,6 +230,6 @@ export class PeerLinks {
     this.#tabs?.close()
     // A reply may still be waiting for its encryption, and a closed channel would throw.
     this.#tabs = undefined
-    void this.#leaveRoom?.then((leave) => leave?.())
+    void this.#joiningRoom?.then((leave) => leave?.())
   }
 }

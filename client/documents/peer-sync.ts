@@ -3,6 +3,8 @@
 // Two peers exchange Yjs state vectors, send each other what is missing, and then forward every new
 // update.
 //
+// The *roster* is the signed list of members, and an *epoch* numbers the document's keys.
+//
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an
 // update requires a writer's role and the `send` right, and presence requires the `presence`
 // right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
@@ -55,13 +57,16 @@ export interface PeerSyncOptions {
 }
 
 type SyncMessage =
+  /** Says what the sender has. `version` is that of its roster. A `hello` asks for an `answer`. */
   | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
   | SealedMessage
 
 interface SealedMessage {
   kind: 'update' | 'presence'
   epoch: number
+  /** The roster entries that the receiver lacks. */
   roster: Uint8Array[]
+  /** The update or the presence, encrypted with the keys of `epoch`. */
   sealed: Uint8Array
 }
 
@@ -71,6 +76,7 @@ interface RemoteState {
    * open.
    */
   version?: number
+  /** True if the peer is disconnected from the edge. */
   isOffline?: boolean
 }
 
@@ -170,7 +176,7 @@ export class PeerSync {
   async forwardPresence({ senderId, state }: OwnState): Promise<void> {
     for (const peer of this.#receivers) {
       if (peer.name !== OTHER_TABS) {
-        await this.#send(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
+        await this.#sendSealed(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
       }
     }
   }
@@ -188,6 +194,7 @@ export class PeerSync {
       throw new WireError('bad-value')
     }
 
+    // A greeting says what the peer has, and we answer with what it lacks.
     if ('stateVector' in message) {
       state.version = message.version
       state.isOffline = message.isOffline
@@ -202,6 +209,7 @@ export class PeerSync {
         : EMPTY_UPDATE
       await this.#sendUpdate(peer, update)
 
+      // If both of us reach the edge again, its presence comes from there instead of the link.
       if (!this.#receivers.includes(peer)) {
         presence.routeClosed(peer.name)
       }
@@ -210,7 +218,7 @@ export class PeerSync {
     }
 
     if (message.roster.length > 0) {
-      await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
+      await this.#options.addRoster(message.roster, (entry) => this.#mayPassOn(peer, entry))
     }
 
     if (message.kind === 'update') {
@@ -251,18 +259,19 @@ export class PeerSync {
   }
 
   #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
-    return this.#send(peer, 'update', async (keys) => {
+    return this.#sendSealed(peer, 'update', async (keys) => {
       const { group, hasReaders } = this.#options.membership
       if (group === undefined) {
         return keys.seal('peer', update)
       }
 
+      // A reader has no write key, so its message only carries roster entries.
       return group.role === 'write' ? keys.sealLive(update, hasReaders) : NO_BYTES
     })
   }
 
   /** Applies the edge's rules for who may pass on a roster entry. */
-  #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
+  #mayPassOn(peer: SyncPeer, entry: LogEntry): boolean {
     // A deletion erases this device's copy, so it must never be provisional.
     if (entry.kind === 'delete') {
       return false
@@ -275,6 +284,8 @@ export class PeerSync {
       return isOnlySource && hasRight(peer, 'send')
     }
 
+    // That leaves the entries that members sign for themselves. A `join` must use an unexpired
+    // invitation, unless an admin passes it on.
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#findRole(peer) === 'admin') {
       return true
@@ -327,7 +338,7 @@ export class PeerSync {
     }
 
     const { version } = membership.roster
-    this.#post(peer, {
+    this.#sendMessage(peer, {
       kind,
       version,
       isOffline: this.#isOffline,
@@ -339,7 +350,7 @@ export class PeerSync {
    * Sends content along with the roster entries that the peer lacks, which may contain its next key
    * or a removal.
    */
-  async #send(
+  async #sendSealed(
     peer: SyncPeer,
     kind: SealedMessage['kind'],
     seal: (keys: EpochKeys) => Promise<Uint8Array>,
@@ -352,7 +363,7 @@ export class PeerSync {
     }
 
     const sealed = await seal(keys)
-    this.#post(peer, {
+    this.#sendMessage(peer, {
       kind,
       epoch,
       sealed,
@@ -362,7 +373,7 @@ export class PeerSync {
     state.version = Math.max(state.version ?? 0, roster.version)
   }
 
-  #post(peer: SyncPeer, message: SyncMessage): void {
+  #sendMessage(peer: SyncPeer, message: SyncMessage): void {
     peer.send(encodeCbor([message], 'message'))
   }
 }

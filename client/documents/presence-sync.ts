@@ -3,6 +3,9 @@
 // The edge names the peer, the tab and the user behind each socket, as it does in a room. A link
 // proves its peer's id by itself. The sender's id is also part of a state's encryption, so the edge
 // cannot pass off one member's state as another's.
+//
+// A *route* is the way by which a state arrives: another socket at the edge, which a numeric
+// *address* names, or a link to a peer, which its connection id names.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -15,7 +18,12 @@ import {
 } from '../../protocol/documents/limits.ts'
 import type { Contact } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
-import type { DocumentPresence, ReceivedPresence, Route } from './presence.ts'
+import {
+  type DocumentPresence,
+  isEdgeRoute,
+  type ReceivedPresence,
+  type Route,
+} from './presence.ts'
 import { throttle } from './throttle.ts'
 
 export interface PresencePorts {
@@ -37,6 +45,7 @@ export class PresenceSync {
   readonly #ports: PresencePorts
   readonly #send: (own: OwnState) => void
   readonly #stopListening: () => void
+  /** Who is behind each socket at the edge, by its address. */
   readonly #senders = new Map<number, Sender>()
   /** Includes the hidden peers, so that one that is unblocked can be shown at once. */
   readonly #received = new Map<Route, ReceivedPresence>()
@@ -62,6 +71,7 @@ export class PresenceSync {
     }
   }
 
+  /** The edge has told us who is behind another socket. */
   introduced(address: number, sender: Sender): void {
     this.#senders.set(address, sender)
     this.#lastContacts.set(sender.id, sender)
@@ -73,12 +83,14 @@ export class PresenceSync {
 
   /** Throws a WireError if the state is malformed. */
   receive(route: Route, from: Sender, state: Uint8Array): void {
-    if (state.length === 0) {
+    const hasLeft = state.length === 0
+    if (hasLeft) {
       this.#forget(route)
       return
     }
 
-    const isLinkWithoutUser = typeof route === 'string' && from.userId === undefined
+    // A link may not know its peer's user, so we fill in what the edge last said about that peer.
+    const isLinkWithoutUser = !isEdgeRoute(route) && from.userId === undefined
     const contact = isLinkWithoutUser ? this.#lastContacts.get(from.id) : undefined
     const sender = { ...from, ...contact, connectionId: from.connectionId }
 
@@ -103,7 +115,7 @@ export class PresenceSync {
   }
 
   routeClosed(route: Route): void {
-    if (typeof route === 'number') {
+    if (isEdgeRoute(route)) {
       this.#senders.delete(route)
     }
 

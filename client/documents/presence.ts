@@ -24,6 +24,10 @@ export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 /** The address of a socket at the edge, or the connection id of a linked peer. */
 export type Route = number | string
 
+export function isEdgeRoute(route: Route): route is number {
+  return typeof route === 'number'
+}
+
 type Presence = Partial<DeclaredPresence>
 
 export interface ReceivedPresence {
@@ -34,6 +38,7 @@ export interface ReceivedPresence {
 }
 
 interface ListedPeer {
+  /** The peer's id and connection id, so that each tab is listed by itself. */
   readonly key: string
   /** A peer has two routes while it or this client is losing or regaining the edge. */
   readonly routes: Set<Route>
@@ -48,6 +53,7 @@ export class DocumentPresence {
   #self: RoomSelf<Presence> | undefined
   readonly #byKey = new Map<string, ListedPeer>()
   readonly #byRoute = new Map<Route, ListedPeer>()
+  /** The cached list, which is dropped at each change. */
   #peers: readonly Peer<Presence>[] | undefined
 
   get own(): Presence {
@@ -69,6 +75,7 @@ export class DocumentPresence {
     return this.#self ? encodeCbor([this.#own], 'presence') : NO_BYTES
   }
 
+  /** Says who this client is, which makes it visible to the others. */
   identify(self: Omit<RoomSelf<Presence>, 'presence'>): void {
     this.#self = { ...self, presence: this.#own }
     this.events.emit('presence', this.#own)
@@ -88,7 +95,7 @@ export class DocumentPresence {
       this.removeRoute(route)
     }
 
-    const via = typeof route === 'number' ? 'relay' : 'direct'
+    const via = isEdgeRoute(route) ? 'relay' : 'direct'
     const peer: Peer<Presence> = { ...sender, state: 'connected', via, presence }
     const known = this.#byKey.get(key)
     const listed = known ?? { key, routes: new Set(), peer, state }

@@ -3,40 +3,56 @@
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 
+interface Description {
+  readonly message: string
+  readonly hint?: string
+}
+
 const PROBLEMS = {
-  'too-large': [
-    'the document is full, or an edit is too large',
-    'Raise DOCUMENT_BYTES_MAX at the edge.',
-  ],
-  quota: ['the edge cannot store the edits, because a quota is used up'],
-  'version-mismatch': [
-    'a newer version of the application has edited the document',
-    'Reload the application.',
-  ],
-  removed: [
-    'this user is no longer a member of the document',
-    'Ask an admin for a new invitation.',
-  ],
-  deleted: [
-    'an admin has deleted the document',
-    'An admin can undo that for a week, with `undeleteDocument()` or `backend.restoreDocument()`. After that, a room starts a new document.',
-  ],
-  discarded: [
-    'this copy of the document contains discarded edits',
-    'Open the document again, with a new Y.Doc if you pass your own.',
-  ],
-  'storage-failed': ['the edits could not be saved on this device', 'Free some disk space.'],
-  'read-only': [
-    'this user may not edit the document',
-    'Disable the editor while `role` is `read`. `discardUnsent()` drops the edits.',
-  ],
-  unverified: [
-    'the edge sent a forged entry or a different history',
-    'Report this to the operator of the edge.',
-  ],
-  damaged: ['an edit has damaged the open copy of the document', 'Open the document again.'],
-  internal: ['syncing failed because of a bug', 'Please report the error in the console.'],
-} satisfies Partial<Record<ErrorCode, [message: string, hint?: string]>>
+  'too-large': {
+    message: 'the document is full, or an edit is too large',
+    hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
+  },
+  quota: {
+    message: 'the edge cannot store the edits, because a quota is used up',
+  },
+  'version-mismatch': {
+    message: 'a newer version of the application has edited the document',
+    hint: 'Reload the application.',
+  },
+  removed: {
+    message: 'this user is no longer a member of the document',
+    hint: 'Ask an admin for a new invitation.',
+  },
+  deleted: {
+    message: 'an admin has deleted the document',
+    hint: 'An admin can undo that for a week, with `undeleteDocument()` or `backend.restoreDocument()`. After that, a room starts a new document.',
+  },
+  discarded: {
+    message: 'this copy of the document contains discarded edits',
+    hint: 'Open the document again, with a new Y.Doc if you pass your own.',
+  },
+  'storage-failed': {
+    message: 'the edits could not be saved on this device',
+    hint: 'Free some disk space.',
+  },
+  'read-only': {
+    message: 'this user may not edit the document',
+    hint: 'Disable the editor while `role` is `read`. `discardUnsent()` drops the edits.',
+  },
+  unverified: {
+    message: 'the edge sent a forged entry or a different history',
+    hint: 'Report this to the operator of the edge.',
+  },
+  damaged: {
+    message: 'an edit has damaged the open copy of the document',
+    hint: 'Open the document again.',
+  },
+  internal: {
+    message: 'syncing failed because of a bug',
+    hint: 'Please report the error in the console.',
+  },
+} satisfies Partial<Record<ErrorCode, Description>>
 
 /** After `refused`, the application gets the error of the edge or of `token()`. */
 export type DocumentProblem = keyof typeof PROBLEMS | 'refused'
@@ -49,13 +65,13 @@ export const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
 ]
 
 export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
-  const [message, hint] = PROBLEMS[problem]
+  const { message, hint }: Description = PROBLEMS[problem]
   return new WaypostError(problem, message, hint === undefined ? {} : { hint })
 }
 
 /**
- * Unlike a throw, this does not crash a Node process. That matters because a malicious edit can
- * make an observer throw.
+ * Reports an error that no caller can catch. Unlike a throw, this does not crash a Node process.
+ * That matters because a malicious edit can make an observer throw.
  */
 export function reportUncaught(error: unknown): void {
   // biome-ignore lint/suspicious/noConsole: Node has no reportError

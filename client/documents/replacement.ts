@@ -3,6 +3,9 @@
 // To move a document, we open it with the new keys and with the old ones as `former`, which makes
 // log-sync.ts append a `replace` entry. The document keeps its id, which the new identity cannot
 // derive from the name. So a replaced identity finds its names in the catalogue.
+//
+// The *catalogue* is the private document that lists all of the user's other documents. A *share*
+// announces a document that another user has added this one to, and that is still unopened.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -10,13 +13,13 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
-import { type CatalogueContents, readCatalogue } from './catalogue.ts'
-import { MARK } from './device-log.ts'
+import type { DocumentAccess } from './access-types.ts'
+import { type CatalogueContents, LOCAL_COPY_ONLY, readCatalogue } from './catalogue.ts'
 import { deriveMemberKeys, urlAccess } from './document-access.ts'
 import { formatUrl, parseId } from './document-url.ts'
-import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { DocumentProblem } from './problems.ts'
+import { MARK } from './storage-keys.ts'
 
 /** The timeout for each document, and for each sync of a catalogue. */
 const STEP_TIMEOUT_MS = 30_000
@@ -49,7 +52,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const { sync } = catalogue
 
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
-  if (!sync?.synced && sync?.problem === undefined) {
+  const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
+  if (!hasEdgeAnswered) {
     throw notSyncedError()
   }
 
@@ -72,11 +76,13 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
 }
 
 /**
- * Returns the documents that are moved last, first. Anyone can send the user a share, so shares
- * must wait until they can no longer use up the quota that the other documents need.
+ * Returns a stack, so the last document moves first. Anyone can send the user a share, so shares
+ * lie at the bottom, where they cannot use up the quota that the other documents need.
  */
 function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const { items, recentlyDeleted, unopened } = catalogue
+
+  // The keys of a password or a room do not depend on the identity, so those documents stay.
   const listed = [...items, ...recentlyDeleted]
     .filter(([, { seed, room }]) => seed === undefined && room === undefined)
     .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
@@ -129,7 +135,7 @@ function updateCatalogue(
   for (const id of deleted) {
     const hasMoved = recentlyDeleted.has(id) || unopened.some(({ document }) => document === id)
     if (!hasMoved) {
-      documents.note({ id: parseId(id) }, { isRemoved: true, isDeleted: true })
+      documents.notes.add({ id: parseId(id) }, { isRemoved: true, isDeleted: true })
     }
   }
 
@@ -137,7 +143,10 @@ function updateCatalogue(
   for (const { document: id, atMs, ...origin } of unopened) {
     if (!lost.has(id)) {
       const note = { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true }
-      documents.note({ id: parseId(id) }, deleted.has(id) ? { ...note, isDeleted: false } : note)
+      documents.notes.add(
+        { id: parseId(id) },
+        deleted.has(id) ? { ...note, isDeleted: false } : note,
+      )
     }
   }
 }
@@ -168,6 +177,8 @@ async function move(
   const { roster } = membership
 
   const { promise, resolve, reject } = Promise.withResolvers<MoveOutcome>()
+
+  // The new identity is a member, and none of the former ones still is.
   const hasMoved = () => membership.slot !== undefined && !former.some(({ id }) => roster.find(id))
 
   replica.onChange = () => {
@@ -203,13 +214,14 @@ async function move(
 
     throw error
   } finally {
+    // Record what we have learned about the document, for the new identity to inherit.
     if (roster.isDeleted) {
-      documents.note(
+      documents.notes.add(
         { id },
         { isRemoved: !hasMoved(), isDeleted: true, deletedAtMs: wallClockMs() },
       )
     } else if (log.problem === 'removed') {
-      documents.note({ id }, { isRemoved: true, isDeleted: false })
+      documents.notes.add({ id }, { isRemoved: true, isDeleted: false })
     }
 
     await replica.close()
@@ -223,24 +235,25 @@ export async function inheritedAccess(
   own: DocumentAccess,
 ): Promise<DocumentAccess> {
   const { host } = documents
-  const knownKey = `names/${host.self.id}`
-  const isKnown = (await host.storage.get(knownKey)) !== undefined
+  const syncedNamesKey = `names/${host.self.id}`
+  const hasSyncedNames = (await host.storage.get(syncedNamesKey)) !== undefined
   const { ownNames, sync, isInherited } = await readCatalogue(
     documents,
-    isKnown ? 0 : NAMES_WAIT_MS,
+    hasSyncedNames ? LOCAL_COPY_ONLY : NAMES_WAIT_MS,
   )
 
-  if (!isKnown) {
+  if (!hasSyncedNames) {
     // Deriving the id without the inherited names would show the user an empty document in place of
-    // the real one.
+    // the real one. A note in the user directory says that a replacement has moved documents.
     const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (isExpected && !isInherited)) {
       throw notSyncedError(sync?.error)
     }
 
-    await host.storage.commit(new Map([[knownKey, MARK]]))
+    await host.storage.commit(new Map([[syncedNamesKey, MARK]]))
   }
 
+  // If several inherited documents have this name, every device chooses the same one.
   const [id] = [...ownNames.keys()]
     .filter((id) => ownNames.get(id) === name && id !== toBase64url(own.id))
     .sort()

@@ -7,6 +7,9 @@
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on
 // them and their author might fail to append them (protocol/documents/append-schedule.ts).
+//
+// A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. It is
+// *damaged* if a malicious update has broken it.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -29,17 +32,20 @@ import {
   LIVE_BYTES_MAX,
   LIVE_PERIOD_MS,
 } from '../../protocol/documents/limits.ts'
+import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
 import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import type { EarlyDocument } from './early-document.ts'
-import { LogSync, type SyncPorts } from './log-sync.ts'
-import { type DocumentAccess, Membership } from './membership.ts'
+import { LogSync } from './log-sync.ts'
+import { Membership } from './membership.ts'
 import { OTHER_TABS, PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
 import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
+import type { SyncPorts } from './sync-types.ts'
 import { throttle } from './throttle.ts'
 import { applyUpdates, isFormatCleanup, mergeInHalves } from './updates.ts'
 
@@ -88,12 +94,12 @@ export class Replica {
   onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #appends: AppendSchedule
-  readonly #unsent: Uint8Array[] = []
-  readonly #sendEdits: () => void
+  readonly #editsToSendLive: Uint8Array[] = []
+  readonly #sendLiveEditsSoon: () => void
   /** Live frames have their own queues, so that they never wait behind a request to the log. */
   readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   /** Where the updates being applied came from. Undefined outside of `#apply`. */
-  #origin: SyncPeer | 'edge' | undefined
+  #applyingFrom: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
   #commitAlarm: Alarm | undefined
   #isClosing = false
@@ -153,8 +159,8 @@ export class Replica {
     this.membership = membership
     this.#ports = ports
     this.#appends = new AppendSchedule(device.pending, ports.random())
-    this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
-      this.#sendLiveEdit(this.#unsent.splice(0)),
+    this.#sendLiveEditsSoon = throttle(time, LIVE_PERIOD_MS.edit, () =>
+      this.#sendLiveEdit(this.#editsToSendLive.splice(0)),
     )
 
     this.presence = early?.presence ?? new DocumentPresence()
@@ -168,7 +174,7 @@ export class Replica {
       difference: () => this.#findUnloggedContent(),
       apply: (logged) => this.#applyLogged(logged),
       live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
-      lost: () => this.#enqueue('in', async () => this.#lost()),
+      lost: () => this.#enqueue('in', async () => this.#edgeLost()),
       conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
       changed: () => this.onChange(),
     })
@@ -193,15 +199,17 @@ export class Replica {
 
     if (early !== undefined) {
       early.handOver()
-      void device.commit() // If the early's last commit has failed, this starts the retries.
+      void device.commit() // Starts the retries if the last commit has failed.
     } else if (doc.store.clients.size > 0) {
       this.#addOwnContent(Y.encodeStateAsUpdate(doc))
     }
 
     doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
-    this.#restore(updates)
+    this.#applyStored(updates)
   }
+
+  // ---- state ------------------------------------------------------------------------------------
 
   /** The room whose document this is. */
   get room(): string | undefined {
@@ -233,8 +241,11 @@ export class Replica {
    * becomes a writer.
    */
   get isDiscarded(): boolean {
-    return this.#isDiscarded || (this.hasDiverged && this.membership.isWriter && !this.log.isClosed)
+    const isDivergedWriter = this.hasDiverged && this.membership.isWriter && !this.log.isClosed
+    return this.#isDiscarded || isDivergedWriter
   }
+
+  // ---- what the document asks for ---------------------------------------------------------------
 
   /**
    * Gives up the unsent edits. The application is told only after `deleteStored`, because it may
@@ -271,7 +282,7 @@ export class Replica {
    */
   async close(): Promise<void> {
     this.#isClosing = true
-    this.doc.off('update', this.#updated)
+    this.doc.off('update', this.#onDocUpdate)
     this.doc.off('afterTransaction', this.#detectReaderEdit)
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
     this.presenceSync.close()
@@ -297,36 +308,42 @@ export class Replica {
     this.onChange()
   }
 
+  // ---- local and remote updates -----------------------------------------------------------------
+
   /**
    * Applies the stored updates, and starts listening for edits. Yjs would encode the whole document
    * again for an `update` listener, so we add ours afterwards, unless an observer reacts to the
    * stored content with an edit of its own.
    */
-  #restore(updates: readonly Uint8Array[]): void {
+  #applyStored(updates: readonly Uint8Array[]): void {
     const { doc } = this
     const listenIfLocal = ({ origin }: Y.Transaction) => {
       if (origin !== this) {
-        doc.on('update', this.#updated)
+        doc.on('update', this.#onDocUpdate)
       }
     }
 
     doc.on('beforeObserverCalls', listenIfLocal)
     this.#apply(updates, 'edge')
     doc.off('beforeObserverCalls', listenIfLocal)
-    doc.on('update', this.#updated) // Yjs ignores a listener that it already has.
+    doc.on('update', this.#onDocUpdate) // Yjs ignores a listener that it already has.
   }
 
-  /** A new device's first page is as large as stored content, so it takes the same shortcut. */
+  /**
+   * Applies updates from the edge's log. A new device's first page is as large as stored content,
+   * so it is applied without our listener too, unless peers need it forwarded.
+   */
   #applyLogged(updates: readonly Uint8Array[]): void {
     if (this.doc.store.clients.size > 0 || this.peers.isActive || this.#isClosing) {
       this.#apply(updates, 'edge')
       return
     }
 
-    this.doc.off('update', this.#updated)
-    this.#restore(updates)
+    this.doc.off('update', this.#onDocUpdate)
+    this.#applyStored(updates)
   }
 
+  /** Returns what the Y.Doc has beyond the log, as one update. */
   #findUnloggedContent(): Uint8Array | undefined {
     if (this.isDamaged || this.hasDiverged) {
       return undefined
@@ -337,21 +354,25 @@ export class Replica {
 
   /** Takes over the content that the application's own Y.Doc had before we opened it. */
   #addOwnContent(update: Uint8Array): void {
+    // A reader cannot save that content, so it diverges unless the log already has all of it.
     if (!this.membership.isReader) {
-      this.device.addPending(update, 0)
+      this.device.addPending(update, IN_NEXT_ENTRY)
     } else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update)))) {
       diverged.add(this.doc)
     }
   }
 
-  /** Yjs calls this before it reports the transaction's update. */
+  /**
+   * Marks the Y.Doc as diverged if a reader edits it. Yjs calls this before it reports the
+   * transaction's update.
+   */
   readonly #detectReaderEdit = (transaction: Y.Transaction): void => {
     if (transaction.origin === this || !this.membership.isReader) {
       return
     }
 
     // Yjs tidies up formatting by itself after a remote edit, and such a transaction is no edit.
-    const isAutomatic = this.#origin !== undefined || transaction.deleteSet.clients.size === 0
+    const isAutomatic = this.#applyingFrom !== undefined || transaction.deleteSet.clients.size === 0
     if (isFormatCleanup(transaction) && isAutomatic) {
       return
     }
@@ -360,7 +381,11 @@ export class Replica {
     this.onChange()
   }
 
-  readonly #updated = (update: Uint8Array, origin: unknown): void => {
+  /**
+   * Called for every change of the Y.Doc. A local edit is sent live and becomes pending. Any update
+   * is forwarded to the linked peers.
+   */
+  readonly #onDocUpdate = (update: Uint8Array, origin: unknown): void => {
     if (this.hasDiverged) {
       return
     }
@@ -369,14 +394,14 @@ export class Replica {
 
     // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we
     // ignore it if this client is not allowed to write.
-    if (isLocal && this.#origin !== undefined && !this.membership.isWriter) {
+    if (isLocal && this.#applyingFrom !== undefined && !this.membership.isWriter) {
       return
     }
 
-    const from = isLocal ? undefined : this.#origin
+    const from = isLocal ? undefined : this.#applyingFrom
     if (isLocal && this.others > 0) {
-      this.#unsent.push(update)
-      this.#sendEdits()
+      this.#editsToSendLive.push(update)
+      this.#sendLiveEditsSoon()
     }
 
     if (this.peers.isActive && (!isLocal || this.log.maySend)) {
@@ -384,12 +409,13 @@ export class Replica {
     }
 
     if (isLocal) {
-      this.#addPending(update, 0)
+      this.#addPending(update, IN_NEXT_ENTRY)
     }
   }
 
   readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
 
+  /** Between transactions, Yjs has no cleanups left, unless one of them has thrown. */
   #detectDamage(): void {
     if (this.isDamaged || this.doc._transactionCleanups.length === 0) {
       return
@@ -401,7 +427,7 @@ export class Replica {
 
   #addPending(update: Uint8Array, dueAtMs: number): void {
     const isShared = this.others > 0 && update.length <= LIVE_BYTES_MAX
-    this.device.addPending(update, dueAtMs, isShared ? this.#ports.time.nowMs() : 0)
+    this.device.addPending(update, dueAtMs, isShared ? this.#ports.time.nowMs() : NOT_SHARED)
     this.log.schedule()
     this.onChange()
   }
@@ -411,7 +437,7 @@ export class Replica {
       return
     }
 
-    this.#origin = origin
+    this.#applyingFrom = origin
 
     try {
       applyUpdates(this.doc, updates, this)
@@ -419,7 +445,7 @@ export class Replica {
       this.#ports.failed(error)
     }
 
-    this.#origin = undefined
+    this.#applyingFrom = undefined
     this.#detectDamage()
 
     if (this.isDamaged) {
@@ -444,9 +470,11 @@ export class Replica {
 
     const nowMs = this.#ports.time.nowMs()
 
-    // The daily allowance does not apply to peers' edits while we are cut off from the edge,
-    // because those edits have no other way to reach us.
-    const isLimited = origin === 'edge' || (origin.name !== OTHER_TABS && this.log.isSynced)
+    // We may have to append this edit for its author, which a daily allowance limits. It does not
+    // apply to peers' edits while we are cut off from the edge, because those have no other way to
+    // reach us.
+    const isFromOtherMember = origin !== 'edge' && origin.name !== OTHER_TABS
+    const isLimited = origin === 'edge' || (isFromOtherMember && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) {
       this.#appends.adopt(nowMs)
     }
@@ -512,9 +540,9 @@ export class Replica {
 
     switch (kind) {
       case 'joined':
-        return this.#joined(number, payload)
+        return this.#clientJoined(number, payload)
       case 'left':
-        return this.#left(number)
+        return this.#clientLeft(number)
       case 'edit':
         return this.#receiveEdit(payload)
       case 'presence':
@@ -561,12 +589,12 @@ export class Replica {
     return (await attempt()) ?? this.log.idle.then(attempt)
   }
 
-  #left(address: number): void {
+  #clientLeft(address: number): void {
     this.#appends.others = Math.max(0, this.others - 1)
     this.presenceSync.routeClosed(address)
   }
 
-  async #joined(others: number, payload: Uint8Array): Promise<void> {
+  async #clientJoined(others: number, payload: Uint8Array): Promise<void> {
     if (this.membership.keys === undefined) {
       await this.log.idle
     }
@@ -594,7 +622,7 @@ export class Replica {
     this.onChange()
   }
 
-  #lost(): void {
+  #edgeLost(): void {
     this.#appends.others = 0
     this.presenceSync.edgeLost()
     this.peers.setOffline(true)

@@ -48,11 +48,14 @@ function visibleItems(type: SharedType): Y.Item[] {
   return items.filter(({ deleted }) => !deleted)
 }
 
+/** Appends a copy of each visible item of `source` to `target`, including nested types. */
 function copyItems(transaction: Y.Transaction, source: SharedType, target: SharedType): void {
   const { clientID, store } = transaction.doc
   let lastInSequence: Y.Item | null = null
 
-  for (const { parentSub: key, content } of visibleItems(source)) {
+  for (const item of visibleItems(source)) {
+    const { content } = item
+    const key = item.parentSub
     const id = Y.createID(clientID, Y.getState(store, clientID))
 
     // An item has a key if it belongs to a map, and otherwise follows the last item that we copied.

@@ -5,6 +5,10 @@
 //
 // Once a document is deleted for good, the room gets a successor. That has another id, so no copy
 // of the old content can find its way into it.
+//
+// The *roster* is the document's signed list of members and invitations, with a *slot* for each.
+// Here the only slots are the server's, and one *group* for each role, which all users with that
+// role share. An *epoch* lasts from one rotation of the keys to the next.
 
 import * as Y from 'yjs'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
@@ -13,12 +17,12 @@ import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'
-import { FOLDERS } from './device-log.ts'
+import type { DocumentAccess } from './access-types.ts'
 import { privateAccess } from './document-access.ts'
-import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import { RoomLog } from './room-log.ts'
+import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 import { undeleteAtEdge } from './undelete.ts'
 
@@ -28,6 +32,7 @@ export type { RoomLog }
 export interface RoomEpoch {
   /** The document's id. */
   readonly id: string
+  /** Names the epoch by the hash of the roster entry that began it. */
   readonly generation: string
   /** The roles that have a group in this epoch. */
   readonly roles: readonly GroupRole[]
@@ -103,6 +108,7 @@ export async function undeleteRoomDocument(waypost: Waypost, room: string): Prom
   await undeleteAtEdge(OpenDocuments.of(host), access, {})
 }
 
+/** Derives the secret that the server gives to the users who have this role in this epoch. */
 export function groupSeed(
   waypost: Waypost,
   { generation }: RoomEpoch,
@@ -157,6 +163,7 @@ async function connectCurrent(
  * random keys of the epoch, so no seed is used twice, even after a restore from a backup.
  */
 function describeEpoch(id: string, roster: DocumentRoster): RoomEpoch {
+  // The first epoch begins with the entry that creates the document, which is version 1.
   const since = Math.max(1, roster.epochSince)
   return {
     id,

@@ -1,5 +1,8 @@
 // Finds the id and the keys of a room's document. They come from the room's password if it has one,
 // and otherwise from the application's server, which room-admin.ts implements.
+//
+// The server's key belongs to a *group*, which is one member that all users with the same role
+// share. It changes whenever a user loses access.
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -15,11 +18,11 @@ import {
 } from '../../protocol/documents/room-key.ts'
 import { responseError } from '../core/index.ts'
 import { edgeErrorOf } from '../core/internals.ts'
-import { FOLDERS } from './device-log.ts'
+import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import { sharedAccess } from './document-access.ts'
-import type { DocumentAccess, GroupAccess } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
+import { FOLDERS } from './storage-keys.ts'
 
 /** What the caller already knows about the document. */
 interface DocumentHints {
@@ -45,8 +48,9 @@ export async function roomAccess(
 
   // A deleted document may have a successor by now, but an id asks for one particular document.
   const stored = await readStoredKey(documents, room.name)
+  const namesOneDocument = id !== undefined
   const isUsable =
-    stored !== undefined && (id !== undefined || !(await isErased(documents, stored)))
+    stored !== undefined && (namesOneDocument || !(await isErased(documents, stored)))
   const key = isUsable ? stored : await fetchKey(documents, room.name, {})
 
   if (id !== undefined && !equalBytes(id, toBytes(key.id))) {
@@ -59,6 +63,7 @@ export async function roomAccess(
   return { id: toBytes(key.id), room, self, group }
 }
 
+/** Derives the group's keys, and the function that fetches the next ones once they are denied. */
 async function deriveGroupAccess(
   documents: OpenDocuments,
   room: string,
@@ -94,6 +99,7 @@ async function readStoredKey({ host }: OpenDocuments, room: string): Promise<Roo
   return stored && parseKey(new TextDecoder().decode(stored))
 }
 
+/** Asks the application's server for the current key, and stores it on this device. */
 async function fetchKey(
   { host, edge }: OpenDocuments,
   room: string,

@@ -1,5 +1,8 @@
 // The log of a room's document, as the application's server sees it. It verifies, decrypts, signs
 // and appends, but never applies the content. Whoever reads the log does that (replay.ts).
+//
+// A *checkpoint* is a snapshot that replaces the beginning of the log. The edge asks for one when
+// the log grows long, and the reader builds it.
 
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -27,8 +30,8 @@ export class RoomLog {
   readonly #document: SyncedDocument
   readonly #isSuccessor: boolean
   readonly #appends = new SerialQueue()
-  /** The edits that wait for an earlier append. */
-  #batch: Batch | undefined
+  /** The edits that wait for an earlier append. Further edits can still join them. */
+  #openBatch: Batch | undefined
 
   constructor(
     host: FeatureHost,
@@ -84,7 +87,7 @@ export class RoomLog {
 
   /** Resolves once the edge has stored the update, which must be the server's own. */
   append(update: Uint8Array): Promise<void> {
-    const waiting = this.#batch
+    const waiting = this.#openBatch
     if (waiting !== undefined && waiting.bytes + update.length <= BATCH_BYTES) {
       waiting.updates.push(update)
       waiting.bytes += update.length
@@ -95,7 +98,7 @@ export class RoomLog {
     const stored = this.#retry('editDocument', (signal) =>
       this.#appends.run(() => this.#tryAppend(updates, signal)),
     ).then(() => {})
-    this.#batch = { updates, stored, bytes: update.length }
+    this.#openBatch = { updates, stored, bytes: update.length }
 
     return stored
   }
@@ -120,6 +123,7 @@ export class RoomLog {
     return this.#document.close()
   }
 
+  /** Returns the log's updates, with the edge's request for a checkpoint if there is one. */
   #snapshot(): DocumentLog {
     const { device, log, membership } = this.#replica
     const updates = device.rows.map(({ update }) => update)
@@ -136,11 +140,13 @@ export class RoomLog {
     }
   }
 
-  /** Resolves to undefined if another attempt is needed. */
+  /**
+   * Resolves to true if the edge has stored the updates, and to undefined to make `#retry` go on.
+   */
   async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<true | undefined> {
     // From now on, further edits start a new batch.
-    if (this.#batch?.updates === updates) {
-      this.#batch = undefined
+    if (this.#openBatch?.updates === updates) {
+      this.#openBatch = undefined
     }
 
     signal.throwIfAborted()

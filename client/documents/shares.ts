@@ -1,5 +1,8 @@
 // Sends, receives and deletes shares, which tell a user that an admin has added them to a document
 // (protocol/documents/shares.ts).
+//
+// The *catalogue* is the private document that lists the user's other documents. A share holds only
+// the document's id, and its name encrypted for the recipient.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
@@ -16,8 +19,8 @@ import {
   shareKey,
 } from '../../protocol/documents/shares.ts'
 import { request, sealingKeysOf, type UserKeys } from '../users/index.ts'
-import type { SocketListener } from './log-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
+import type { SocketListener } from './sync-types.ts'
 
 export interface ReceivedShare {
   readonly document: string
@@ -67,6 +70,7 @@ export class ShareInbox {
     this.#host = host
   }
 
+  /** Wraps the listener of the catalogue's socket, and takes the shares out of its frames. */
   readonly intercept = (listener: SocketListener): SocketListener => ({
     ...listener,
     connecting: () => {
@@ -92,9 +96,9 @@ export class ShareInbox {
 
   /**
    * Resolves to the shares, oldest first. The socket has sent all of them only if the catalogue
-   * `isSynced`.
+   * `isSynced`, so otherwise we return the stored ones.
    */
-  async read(isSynced: boolean): Promise<ReceivedShare[]> {
+  async read({ isSynced }: { isSynced: boolean }): Promise<ReceivedShare[]> {
     const { storage, suite } = this.#host
     const received = [...this.#received.values()].sort((a, b) => a.atMs - b.atMs)
     const bytes = await storage.get('shares')
@@ -107,10 +111,10 @@ export class ShareInbox {
     const keys = lazy(() => sealingKeysOf(this.#host))
     const shares: ReceivedShare[] = []
 
-    for (const { document, sender: sharedBy, atMs, sealed } of received) {
+    for (const { document, sender, atMs, sealed } of received) {
+      // A share that we have stored need not be decrypted again.
       const known = stored.find(
-        (share) =>
-          share.document === document && share.atMs === atMs && share.sharedBy === sharedBy,
+        (share) => share.document === document && share.atMs === atMs && share.sharedBy === sender,
       )
       if (known !== undefined) {
         shares.push(known)
@@ -119,7 +123,7 @@ export class ShareInbox {
 
       // A share that does not decrypt is listed without a name, so that the user can dismiss it.
       const name = await open(suite, await keys(), sealed, shareContext(document))
-      const share = { document, sharedBy, atMs }
+      const share = { document, sharedBy: sender, atMs }
       shares.push(name?.length ? { ...share, name: new TextDecoder().decode(name) } : share)
     }
 

@@ -1,5 +1,8 @@
 // The parts of `document.members` that need the user directory. This file is loaded on demand, so
 // an application without logins does not download it.
+//
+// A *share* tells a user about a document that it has been added to. The *catalogue* is the private
+// document that lists all of the user's other documents.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { fetchKeys, usersOf } from '../users/index.ts'
@@ -25,6 +28,8 @@ export function createSharing(
     find: (userId) => users.find(userId, { isFresh: true }),
     async keysOf(userId) {
       const pin = await users.findPin(userId, { isFresh: true })
+
+      // A new key that still awaits the application's approval counts too.
       const records = pin.change === undefined ? [pin] : [pin, pin.change]
       return records.flatMap((record) => [...users.pins.table.formerKeysOf(record), record.id])
     },

@@ -5,7 +5,7 @@ import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { EarlyStorage } from '../core/internals.ts'
 import type { DocumentTarget } from './arguments.ts'
-import { FOLDERS } from './device-log.ts'
+import { FOLDERS } from './storage-keys.ts'
 
 type ShortcutStore = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
 export type Shortcut = DocumentTarget & { readonly password: string | undefined }
@@ -40,7 +40,10 @@ export async function shortcutsTo(
   return shortcuts.filter(([, target]) => equalBytes(target, utf8(id))).map(([key]) => key)
 }
 
-/** The identity counts, because a name may lead to another document after a replacement. */
+/**
+ * The key is a hash of the arguments and of the identity, because a name may lead to another
+ * document once the identity has been replaced.
+ */
 async function storageKey(
   { suite, identityId }: ShortcutStore,
   { name, url, room, password }: Shortcut,

@@ -1,5 +1,8 @@
 // An open document. The application reaches it through handles (document-handle.ts), while the
 // background sync uses it directly.
+//
+// It turns the state of its *replica*, which does the syncing, into a status, errors and events. A
+// *problem* is the code of the reason why it cannot sync or save (problems.ts).
 
 import { applyUpdate, Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -16,12 +19,12 @@ import {
 import { REAL_TIME } from '../core/internals.ts'
 import type { DocumentVersion, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl } from './document-url.ts'
-import type { RosterTask } from './log-sync.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
 import { restoringUpdate } from './restore.ts'
+import type { RosterTask } from './sync-types.ts'
 import { applyUpdates } from './updates.ts'
 
 /** How long `close()` waits for the edge to store edits that are safe on this device. */
@@ -53,8 +56,8 @@ export class SyncedDocument {
   readonly #host: FeatureHost
   readonly #replica: Replica
   readonly #listeners = new Listeners<SyncedDocumentEvents>('document', ['status', 'members'])
-  readonly #closed: () => void
-  #reported: Record<'status' | 'members' | 'roster', string>
+  readonly #onClosed: () => void
+  #reportedFingerprints: Record<'status' | 'members' | 'roster', string>
   #closing: Promise<void> | undefined
   #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
@@ -67,10 +70,12 @@ export class SyncedDocument {
     this.url = formatUrl({ id, room: replica.room })
     this.#host = host
     this.#replica = replica
-    this.#closed = closed
+    this.#onClosed = closed
     this.members = new MemberList(host, replica, this)
-    this.#reported = this.#state
+    this.#reportedFingerprints = this.#fingerprints
   }
+
+  // ---- status and errors ------------------------------------------------------------------------
 
   get isClosing(): boolean {
     return this.#closing !== undefined
@@ -108,7 +113,7 @@ export class SyncedDocument {
       return 'memory'
     }
 
-    if (this.#eviction !== undefined) {
+    if (this.#evictionError !== undefined) {
       return 'memory'
     }
 
@@ -119,6 +124,7 @@ export class SyncedDocument {
     return this.#host.self.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
+  /** The most serious problem, if there are several. */
   get problem(): DocumentProblem | undefined {
     const { log, device } = this.#replica
     const storageProblem = device.hasFailed ? 'storage-failed' : undefined
@@ -147,15 +153,62 @@ export class SyncedDocument {
   get error(): WaypostError | undefined {
     const { problem } = this
     const refusal = this.#replica.log.refusal?.error
-    if (problem === undefined || problem === 'refused' || problem === refusal?.code) {
+    const isExplainedByRefusal = problem === 'refused' || problem === refusal?.code
+    if (problem === undefined || isExplainedByRefusal) {
       return refusal
     }
 
+    // The error stays the same object for as long as the problem lasts.
     if (this.#error?.code !== problem) {
       this.#error = problemError(problem)
     }
 
     return this.#error
+  }
+
+  /** The error for edits that closing the document has lost, or would lose now. */
+  get lossError(): WaypostError | undefined {
+    if (!this.#hasOnlyCopy) {
+      return undefined
+    }
+
+    return unsavedEditsError(this.#evictionError ?? this.error ?? this.#replica.log.cause)
+  }
+
+  /**
+   * Set if the browser has deleted this site's storage. Even the edge's copy may then be out of
+   * reach, because its keys were here.
+   */
+  get #evictionError(): WaypostError | undefined {
+    const cause = this.#host.signal.reason?.cause
+    return cause?.reason === 'storage-evicted' ? cause : undefined
+  }
+
+  /** True if the user has edits that exist only in memory, and has not given them up. */
+  get #hasOnlyCopy(): boolean {
+    const { device, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
+    const isGivenUp = isDiscarded || device.isFrozen
+    if (!this.hasHandles || isGivenUp) {
+      return false
+    }
+
+    const isOnDevice = this.#host.self.isPersistent && device.isStored && !this.#evictionError
+    return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
+  }
+
+  /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
+  get syncError(): WaypostError | undefined {
+    const { log } = this.#replica
+    const problem = this.#contentProblem ?? log.confirmedProblem ?? this.#readerProblem
+    if (problem === undefined) {
+      return undefined
+    }
+
+    if (problem === 'refused' || problem === log.refusal?.error.code) {
+      return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
+    }
+
+    return problemError(problem)
   }
 
   /** True if the document will not sync again unless it is reopened. */
@@ -167,6 +220,8 @@ export class SyncedDocument {
     )
   }
 
+  // ---- events and waiting -----------------------------------------------------------------------
+
   readonly on: On<SyncedDocumentEvents> = (event, listener) => this.#listeners.add(event, listener)
 
   acceptInvitation(invitation: Replica['membership']['invitation']): void {
@@ -176,20 +231,30 @@ export class SyncedDocument {
 
   /** Emits `members` and `status` events if anything has changed since the last call. */
   report(): void {
-    const before = this.#reported
-    this.#reported = this.#state
+    const before = this.#reportedFingerprints
+    this.#reportedFingerprints = this.#fingerprints
 
-    if (before.members !== this.#reported.members) {
+    if (before.members !== this.#reportedFingerprints.members) {
       this.#listeners.emit('members', this.members.list())
     }
 
-    if (before.roster !== this.#reported.roster) {
+    if (before.roster !== this.#reportedFingerprints.roster) {
       this.members.identifyMembers()
     }
 
-    if (before.status !== this.#reported.status) {
+    if (before.status !== this.#reportedFingerprints.status) {
       this.#listeners.emit('status')
     }
+  }
+
+  /** Strings that change whenever an event is due. */
+  get #fingerprints() {
+    const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
+    const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
+    const { version } = this.#replica.membership.roster
+    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsSnapshot}`
+
+    return { status, members, roster: `${version} ${this.synced}` }
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
@@ -212,50 +277,9 @@ export class SyncedDocument {
     checkOptions('sync', options, ['timeoutMs', 'signal'])
     await this.#whileSyncable(options, (signal) => this.#replica.log.sync(signal))
 
-    if (this.#eviction !== undefined) {
-      throw this.#eviction
+    if (this.#evictionError !== undefined) {
+      throw this.#evictionError
     }
-  }
-
-  /** The error for edits that closing the document has lost, or would lose now. */
-  get lossError(): WaypostError | undefined {
-    if (!this.#hasOnlyCopy) {
-      return undefined
-    }
-
-    return unsavedEditsError(this.#eviction ?? this.error ?? this.#replica.log.cause)
-  }
-
-  /** After an eviction even the edge's copy may be out of reach, because its keys were here. */
-  get #eviction(): WaypostError | undefined {
-    const cause = this.#host.signal.reason?.cause
-    return cause?.reason === 'storage-evicted' ? cause : undefined
-  }
-
-  get #hasOnlyCopy(): boolean {
-    const { device, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
-    const isGivenUp = isDiscarded || device.isFrozen
-    if (!this.hasHandles || isGivenUp) {
-      return false
-    }
-
-    const isOnDevice = this.#host.self.isPersistent && device.isStored && !this.#eviction
-    return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
-  }
-
-  /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
-  get syncError(): WaypostError | undefined {
-    const { log } = this.#replica
-    const problem = this.#contentProblem ?? log.confirmedProblem ?? this.#readerProblem
-    if (problem === undefined) {
-      return undefined
-    }
-
-    if (problem === 'refused' || problem === log.refusal?.error.code) {
-      return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
-    }
-
-    return problemError(problem)
   }
 
   /** Runs the work under the call's limits, and rejects as soon as the document cannot sync. */
@@ -279,6 +303,8 @@ export class SyncedDocument {
     await within('sync', { ...limits, closed }, work).finally(stopChecking)
   }
 
+  // ---- versions and deletion --------------------------------------------------------------------
+
   async versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
     const dateMs = date?.getTime?.()
     if (!(dateMs >= 0)) {
@@ -288,6 +314,8 @@ export class SyncedDocument {
     const download = async (limits: CallOptions) => {
       for (;;) {
         await this.until('versionAt', () => this.synced, limits)
+
+        // There is no result if the connection is lost, so we wait for the next one.
         const stored = await this.#replica.log.readVersion(dateMs)
         if (stored !== undefined) {
           return stored
@@ -356,6 +384,8 @@ export class SyncedDocument {
     await withDeadline(withdrawAll(), WITHDRAW_WAIT_MS, () => {})
   }
 
+  // ---- closing ----------------------------------------------------------------------------------
+
   /**
    * Calls `detached` at the moment from which edits are no longer saved. It never rejects, so read
    * `lossError` afterwards.
@@ -365,18 +395,11 @@ export class SyncedDocument {
     return this.#closing
   }
 
-  /** Strings that change whenever an event is due. */
-  get #state() {
-    const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
-    const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
-    const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsSnapshot}`
-
-    return { status, members, roster: `${version} ${this.synced}` }
-  }
-
   async #close(detached?: () => unknown): Promise<void> {
     const { log, device } = this.#replica
+
+    // We wait for the edge only if it is connected, or if the user has the document open and no
+    // attempt to connect has failed.
     const mayBeReachable = log.isSynced || (this.hasHandles && log.cause === undefined)
     await Promise.all([
       mayBeReachable ? this.#flush(CLOSE_FLUSH_MS) : undefined,
@@ -397,10 +420,13 @@ export class SyncedDocument {
     // If the device's storage hangs, `saved` stays `memory`.
     await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
     this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
-    this.#closed()
+    this.#onClosed()
   }
 
-  /** Without the wait for a checkpoint, a writer who never stays long would never finish one. */
+  /**
+   * Waits for a snapshot that is being uploaded, and for edits that would otherwise be lost. A
+   * writer who never stays long could never finish a snapshot.
+   */
   async #finishUploads(): Promise<void> {
     const { checkpointWritten } = this.#replica.log
     const deadlineMs = REAL_TIME.nowMs() + CLOSE_RESCUE_MS
@@ -430,6 +456,8 @@ export class SyncedDocument {
     // After a failure, the edits either wait on the device or are reported by `lossError`.
     await this.#whileSyncable({ timeoutMs }, sendAll).catch(() => {})
   }
+
+  // ---- running calls ----------------------------------------------------------------------------
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
   async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {

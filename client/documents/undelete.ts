@@ -1,10 +1,15 @@
 // Brings a deleted document back, and tells its members. This file is loaded on demand.
+//
+// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. With
+// `wantsUndelete`, it answers the deletion with an `undelete` entry instead of erasing its copy. A
+// *share* puts a document into a user's list.
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { type CallOptions, wallClockMs } from '../core/index.ts'
-import type { DocumentAccess, Membership } from './membership.ts'
+import type { DocumentAccess } from './access-types.ts'
+import type { Membership } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { FoundDocument } from './opening.ts'
 import type { Replica } from './replica.ts'
@@ -20,14 +25,17 @@ export async function undelete(
 
   const { name } = origin
   const note = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
-  documents.note(access, name ? { ...note, name } : note)
+  documents.notes.add(access, name ? { ...note, name } : note)
 
   if (membership.role === 'admin' && membership.roster.deletions > 0) {
     await notifyMembers(documents, replica.id, membership, name)
   }
 }
 
-/** Resolves to the replica that has done it, which is closed again. */
+/**
+ * Resolves to the replica that has done it, which is closed again. It is opened without `creation`,
+ * because it must not create the document anew.
+ */
 export async function undeleteAtEdge(
   documents: OpenDocuments,
   { creation: _, ...access }: DocumentAccess,
@@ -92,7 +100,8 @@ async function notifyMembers(
       const userId = await sharing.userIdOf(peerIdText(member.id))
       if (userId !== undefined) {
         const user = await sharing.find(userId)
-        await sharing.share(user, async () => true)
+        const isAlreadyMember = async () => true
+        await sharing.share(user, isAlreadyMember)
       }
     } catch (error) {
       failures.push(error) // The other members are still notified.

@@ -28,8 +28,8 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
 }
 
 /**
- * Merges a log into the content of a checkpoint, or returns undefined if the updates would damage a
- * Y.Doc.
+ * Merges a log into one update with the same content, or returns undefined if the updates would
+ * damage a Y.Doc.
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
@@ -53,6 +53,7 @@ export function tryUpdates(doc: Y.Doc, updates: readonly Uint8Array[]): boolean 
   return isHarmless ?? false
 }
 
+/** True for a deleted item that is nested so deeply that deleting it could overflow the stack. */
 function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   if (!struct.deleted) {
     return false
@@ -92,6 +93,7 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const harmful: Uint8Array[] = []
   const isHarmedAt = (last: number) => !mergeLog(rest.slice(0, last + 1))
 
+  // A binary search finds the first update at which merging fails. We drop it, and try again.
   while (rest.length > 0 && !mergeLog(rest)) {
     const index = firstIndex(rest.length - 1, isHarmedAt)
     harmful.push(...rest.splice(index, 1))

@@ -1,5 +1,8 @@
 // Reads, edits and restores the documents of rooms. Their content is applied here, in the caller,
 // because a writer can make that take minutes, and the backend's object serves every room.
+//
+// A document is stored as a *log* of Yjs updates. A *checkpoint* is a snapshot that replaces the
+// beginning of the log. The *backend* is the Durable Object that acts for the application's server.
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -71,7 +74,10 @@ function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
   }
 }
 
-/** A log that only the server writes gets its checkpoints from here. */
+/**
+ * Resolves to the log's updates. If the edge asks for a checkpoint, we build and offer one, because
+ * a log that only the server writes would get none otherwise.
+ */
 async function readAndCompact(
   transport: Transport,
   version: JobInput<'readDocument'>,
@@ -89,6 +95,7 @@ async function readAndCompact(
   return [update]
 }
 
+/** Stores an edit. If the log is full, it compacts the log and tries once more. */
 async function append(transport: Transport, room: string, update: Uint8Array): Promise<void> {
   try {
     return await transport.run('editDocument', { room, update })

@@ -1,10 +1,12 @@
 // The login handler, and the calls with which an application's server ends logins. The edge stores
 // which logins have ended, but tokens and identity secrets are made here, so IDENTITY_SECRET does
 // not have to be in the edge's Worker.
+//
+// A *login* is a session of the application, identified by the time at which it began. A *visit* is
+// one request of a page, which the edge admits unless its login has ended.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
-  LOGIN_ACTIONS,
   type LoginGrant,
   type LoginRefusal,
   type LoginRequest,
@@ -12,11 +14,11 @@ import {
 } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
+import { NO_STORE, readRequest } from './login-request.ts'
 import { addUsers } from './member-calls.ts'
 import type { Transport } from './transport.ts'
 
@@ -87,8 +89,6 @@ interface Secrets {
   readonly IDENTITY_SECRET?: string
 }
 
-const REQUEST_BYTES_MAX = 4_096
-
 /** How far the clock that dates logins may be ahead of ours. */
 const CLOCK_SKEW_MS = MINUTE_MS
 
@@ -97,8 +97,6 @@ const TIMER_MARGIN_MS = 5
 
 /** The fields of `Access` that the handler sets by itself. */
 const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
-
-const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' }
 
 /** How often one login may ask the handler in this process. A page load asks once. */
 const LOGIN_RATE = { perSecond: 2, burst: 60 }
@@ -141,15 +139,16 @@ async function authorize(
   // The token is dated before anything is awaited, so a revocation during this call refuses it.
   const nowMs = Date.now()
 
-  const request = await readRequest(httpRequest)
-  if (request instanceof Response) {
-    return request
+  const parsed = await readRequest(httpRequest)
+  if (parsed.kind === 'refused') {
+    return parsed.response
   }
 
   if (loginAccess === undefined || loginAccess === null) {
     return refuseLogin('ended')
   }
 
+  const { request } = parsed
   const { knownUsers, ...access } = loginAccess
   checkAccess(access)
   checkKnownUsers(knownUsers, secrets)
@@ -162,6 +161,7 @@ async function authorize(
   const loggedInAtMs = access.loggedInAt?.getTime()
   const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
 
+  // A login can be ended only if the application says when it began.
   const endsLogins = action !== 'connect' && action !== 'add-user'
   if (endsLogins && loggedInAtMs === undefined) {
     return refuseLogin('untracked')
@@ -190,6 +190,7 @@ async function authorize(
     return noContent()
   }
 
+  // The page wants to reach a user who has never logged in. If it may, we publish that user's keys.
   const { missingUserId = '' } = request
   if (action === 'add-user' && (await isKnownUser(knownUsers, missingUserId))) {
     await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
@@ -223,43 +224,6 @@ function noContent(): Response {
 function tooManyRequests(waitMs: number): Response {
   const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
   return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
-}
-
-/**
- * Accepts only a POST with JSON. A page of another origin cannot send one without the server's
- * permission (CORS), and no cache stores the response to one.
- */
-async function readRequest(request: Request): Promise<LoginRequest | Response> {
-  if (!(request instanceof Request)) {
-    throw new TypeError('authorize: pass a standard `Request`, such as `c.req.raw` in hono')
-  }
-
-  const problem = 'This route answers only `connect(edge, { auth })`.'
-  if (request.method !== 'POST') {
-    return new Response(problem, { status: 405, headers: { ...NO_STORE, Allow: 'POST' } })
-  }
-
-  const isJson = /^application\/json\s*(;|$)/i.test(request.headers.get('Content-Type') ?? '')
-  if (!isJson) {
-    return new Response(problem, { status: 415, headers: NO_STORE })
-  }
-
-  const body = await readStream(request.body, REQUEST_BYTES_MAX)
-  const parsed = body && parseRequest(new TextDecoder().decode(body))
-  return parsed ?? new Response(problem, { status: 400, headers: NO_STORE })
-}
-
-function parseRequest(text: string): LoginRequest | undefined {
-  try {
-    const { action, userId, wantsSecret, missingUserId = '' } = JSON.parse(text)
-    if (!LOGIN_ACTIONS.includes(action) || typeof missingUserId !== 'string') {
-      return undefined
-    }
-
-    return { action, userId, wantsSecret: wantsSecret === true, missingUserId }
-  } catch {
-    return undefined
-  }
 }
 
 /** The id comes from a page, so the application's function sees it only if a user could have it. */

@@ -140,9 +140,9 @@ async function send(
   sendOptions: BackendSendOptions,
 ): Promise<{ id: string }> {
   const { to, ...options } = sendOptions ?? {}
-  const unknown = Object.keys(options).find((name) => name !== 'ttlMs' && name !== 'priority')
-  if (unknown !== undefined) {
-    throw new TypeError(`send: unknown option '${unknown}'; use to, ttlMs or priority`)
+  const unknownOption = Object.keys(options).find((name) => name !== 'ttlMs' && name !== 'priority')
+  if (unknownOption !== undefined) {
+    throw new TypeError(`send: unknown option '${unknownOption}'; use to, ttlMs or priority`)
   }
 
   const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
@@ -183,10 +183,11 @@ function checkDocumentVersion(
   }
 
   // A date in the wrong place must not silently name the latest version.
-  const { at, ...unknown } = options
+  const { at, ...otherOptions } = options
   const isDate = at instanceof Date && at.getTime() >= 0
-  const hasUnknownOptions = options instanceof Date || Object.keys(unknown).length > 0
-  if (hasUnknownOptions || ('at' in options && !isDate)) {
+  const hasUnknownOptions = options instanceof Date || Object.keys(otherOptions).length > 0
+  const hasInvalidDate = 'at' in options && !isDate
+  if (hasUnknownOptions || hasInvalidDate) {
     throw new TypeError('name a version of a document with `{ at }`, which must be a valid Date')
   }
 
@@ -254,7 +255,10 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
   }
 }
 
-/** The secrets are derived here, so that they are the ones that this server's logins get. */
+/**
+ * Publishes the keys of users who have never logged in. The secrets are derived here, so that they
+ * are the ones that this server's logins get.
+ */
 async function enrol({ transport, identitySecret }: Server, userIds: string[]): Promise<void> {
   if (!identitySecret) {
     const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`

@@ -58,6 +58,8 @@ export class Transport {
 
     this.network = network
     this.#env = env
+
+    // The URL must end in a slash, so that the routes are resolved below its path.
     this.#edge = edge === undefined ? undefined : new URL(edge.replace(/\/?$/, '/'))
   }
 
@@ -106,6 +108,10 @@ export class Transport {
     }
   }
 
+  /**
+   * Signs the current time with TOKEN_SECRET, which proves that the caller is the application's
+   * server.
+   */
   async #credential(): Promise<string> {
     const secret: unknown = Reflect.get(this.#env, 'TOKEN_SECRET')
     if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
@@ -139,7 +145,9 @@ interface EdgeError {
   readonly retryAfterMs?: number
 }
 
-/** The edge words its messages as "what happened; advice". */
+/**
+ * Turns a failed response into an error. The edge words its messages as "what happened; advice".
+ */
 async function readError(response: Response): Promise<Error> {
   const { status } = response
   const body = (await response.json().catch(() => null)) as { error?: EdgeError } | null

@@ -120,13 +120,17 @@ export function acceptKey(waypost: Waypost, userId: string, safetyNumber: string
   return approve(waypost, userId, safetyNumber, { isVerified: false })
 }
 
+/**
+ * Trusts the key that has this safety number, which may be the key that this device has pinned for
+ * the user, or a newer one that the directory has reported.
+ */
 async function approve(
   waypost: Waypost,
   userId: string,
-  compared: string,
+  comparedNumber: string,
   trust: Pick<Pin, 'isVerified'>,
 ): Promise<void> {
-  if (typeof compared !== 'string') {
+  if (typeof comparedNumber !== 'string') {
     throw new TypeError('the safety number must be a string, as `findUser()` returns it')
   }
 
@@ -139,7 +143,7 @@ async function approve(
 
   const withoutSpaces = (number: string) => number.replace(/\s/g, '')
   const hasComparedNumber = (key: PeerId) =>
-    withoutSpaces(safetyNumber(waypost.id, key)) === withoutSpaces(compared)
+    withoutSpaces(safetyNumber(waypost.id, key)) === withoutSpaces(comparedNumber)
 
   const id = [pin.id, newestRecord(pin).id].find(hasComparedNumber)
   if (id === undefined) {

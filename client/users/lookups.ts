@@ -1,5 +1,7 @@
 // Asks the directory about users and keys, and passes its answers to the pins. Only the pins say
 // which key a user has. This file remembers just when it has asked, and who is a guest.
+//
+// A *pin* is the key that this device has recorded for a user. A *guest* is a peer without a user.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -31,6 +33,7 @@ interface DirectoryAnswer {
 }
 
 interface Lookup {
+  /** Until when the answer is reused. */
   untilMs: number
   readonly answer: Promise<DirectoryAnswer>
 }
@@ -51,7 +54,7 @@ export type Sender =
 export class Lookups {
   readonly #host: FeatureHost
   readonly #pins: Pins
-  readonly #recent = new BoundedMap<string, Lookup>(RECENT_MAX)
+  readonly #recentLookups = new BoundedMap<string, Lookup>(RECENT_MAX)
   /** The combinations of a user and a key that have already made us ask the directory. */
   readonly #checkedKeys = new BoundedMap<string, true>(RECENT_MAX)
 
@@ -73,6 +76,8 @@ export class Lookups {
 
   async byKey(peer: string): Promise<KeyHolder> {
     const isOwn = peer === this.#host.self.id
+
+    // Our own key needs no lookup. It has a pin if we have a user, and otherwise we are a guest.
     const { isGuest } = isOwn ? { isGuest: true } : await this.#lookUp({ peer })
 
     const pin = this.#pins.table.withKey(peer)
@@ -83,6 +88,7 @@ export class Lookups {
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
   }
 
+  /** Like `byKey`, but also recognises a key that its user has replaced, and says when. */
   async bySender(peer: PeerId): Promise<Sender> {
     const { table } = this.#pins
     const holder = await this.byKey(peer)
@@ -126,13 +132,13 @@ export class Lookups {
   /** Concurrent callers share one promise, so that their messages stay in order. */
   #lookUp(query: Query): Promise<DirectoryAnswer> {
     const key = JSON.stringify(query)
-    const recent = this.#recent.get(key)
+    const recent = this.#recentLookups.get(key)
     if (recent !== undefined && leaseClockMs() < recent.untilMs) {
       return recent.answer
     }
 
     const lookup = { untilMs: leaseClockMs() + FOUND_CACHE_MS, answer: this.#queryOrUsePin(query) }
-    this.#recent.set(key, lookup)
+    this.#recentLookups.set(key, lookup)
 
     // Only a successful answer with a pin is reused for the full time.
     lookup.answer.then(
@@ -150,6 +156,10 @@ export class Lookups {
     return lookup.answer
   }
 
+  /**
+   * Asks the directory. If we already have a pin, a slow or unreachable edge yields an empty answer
+   * instead of an error, so that the caller goes on with the pin.
+   */
   async #queryOrUsePin(query: Query): Promise<DirectoryAnswer> {
     await this.#pins.refresh()
 
@@ -180,7 +190,7 @@ export class Lookups {
     const edges = getEdges(this.#host)
     signal.throwIfAborted()
 
-    if (await this.#lacksDirectory(query)) {
+    if (await this.#shouldSkipDirectory(query)) {
       return { isGuest: 'peer' in query }
     }
 
@@ -205,6 +215,7 @@ export class Lookups {
       }
     }
 
+    // An edge that failed may know the user, so we cannot say that there is none.
     if (failures.length > 0 && !isGuest) {
       throw failures[0]
     }
@@ -213,13 +224,16 @@ export class Lookups {
   }
 
   /** A client without a token does not wait for an edge that is probably open. */
-  async #lacksDirectory(query: Query): Promise<boolean> {
+  async #shouldSkipDirectory(query: Query): Promise<boolean> {
     const { edge, waypost } = this.#host
     if (getAccount(this.#host).hasToken || waypost.userId !== undefined) {
       return false
     }
 
     const info = await withDeadline(edge.info(), PIN_FALLBACK_MS, () => undefined)
+
+    // The edge did not answer in time. A peer then counts as a guest, but a user is still looked
+    // up.
     if (info === undefined) {
       return 'peer' in query
     }

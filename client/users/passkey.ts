@@ -21,7 +21,7 @@ export interface PasskeyOptions {
 }
 
 /** ES256, EdDSA and RS256, which together cover all authenticators. */
-const ALGORITHMS = [-7, -8, -257]
+const COSE_ALGORITHMS = [-7, -8, -257]
 
 /**
  * Asks the user for a passkey, and resolves to a secret for `identity.secret` that only this
@@ -59,7 +59,7 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
       // The user handle is random, because a new passkey would overwrite one with the same handle,
       // and with it the only copy of a secret.
       user: { id: challenge, name: create.userName, displayName: create.userName },
-      pubKeyCredParams: ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
+      pubKeyCredParams: COSE_ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
       authenticatorSelection: { residentKey: 'required', userVerification },
     }
 
@@ -87,6 +87,9 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   return secret
 }
 
+/**
+ * Waits for the browser's prompt. `secret` is undefined if the authenticator gave no PRF output.
+ */
 async function readPrfOutput(request: Promise<Credential | null>) {
   const credential = (await request.catch(throwPromptError)) as PublicKeyCredential
 

@@ -3,6 +3,8 @@
 // Each pin is one numbered row, and a changed pin moves to a new number, so a tab catches up by
 // reading the rows after the last one that it knows. It does so under a lock before each write.
 // Otherwise it could move the pin of a user whom another tab has just verified.
+//
+// A *pin* is the key that this device has recorded for a user.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -27,9 +29,10 @@ export class Pins {
   readonly #host: FeatureHost
   readonly #queue = new SerialQueue()
   /** The storage key of each user's pin. */
-  readonly #rows = new Map<string, string>()
+  readonly #rowByUser = new Map<string, string>()
   /** The rows of evicted pins, which the next commit deletes. */
   readonly #obsoleteRows = new Set<string>()
+  /** The number of the newest row that this tab has read or written. */
   #lastRow = 0
   #otherTabs: BroadcastChannel | undefined
 
@@ -43,6 +46,7 @@ export class Pins {
     const { storage, signal, self } = this.#host
     signal.throwIfAborted()
 
+    // In Node, other processes share the storage. In a browser, other tabs do.
     if (storage.processes !== undefined) {
       const stopWatching = storage.processes.watch(() => void this.refresh())
       signal.addEventListener('abort', stopWatching)
@@ -77,23 +81,24 @@ export class Pins {
   refusalOf(to: To): WaypostError | undefined {
     const { id, userId = '' } = addressOf(to)
     const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)
-    return pin?.change && keyChangedError(pin.userId)
+    return pin?.change === undefined ? undefined : keyChangedError(pin.userId)
   }
 
   /** Applies an answer of the directory. If the storage fails, it applies to this tab alone. */
   async observe(record: UserRecord): Promise<void> {
+    // Most answers change nothing, and need no lock.
     if (this.table.observe(record) === undefined) {
       return
     }
 
     try {
-      await this.#update(() => this.table.observe(record))
+      await this.#updateUnderLock(() => this.table.observe(record))
     } catch (problem) {
       this.#host.report.failure('storing a pin')(problem)
 
       const pin = this.table.observe(record)
       if (pin !== undefined) {
-        this.#set(pin)
+        this.#enterInTable(pin)
         this.#changed()
       }
     }
@@ -101,7 +106,7 @@ export class Pins {
 
   /** Trusts the key `id`. Rejects if the user has a newer one, or if that cannot be stored. */
   async approve(userId: string, id: string, trust: Pick<Pin, 'isVerified'>): Promise<void> {
-    await this.#update(() => {
+    await this.#updateUnderLock(() => {
       const pin = this.table.approve(userId, id, trust)
       if (pin === undefined) {
         throw keyChangedError(userId)
@@ -111,7 +116,8 @@ export class Pins {
     })
   }
 
-  #update(decide: () => Pin | undefined): Promise<void> {
+  /** Catches up with the other tabs, and then stores the pin that `decide` returns, if any. */
+  #updateUnderLock(decide: () => Pin | undefined): Promise<void> {
     return this.#queue.run(() =>
       withLock(this.#host.storage, 'pins', async () => {
         await this.#readNewRows()
@@ -127,7 +133,7 @@ export class Pins {
     const row = FOLDER + (this.#lastRow + 1)
     const changes = new Map<string, Uint8Array | undefined>([[row, utf8(JSON.stringify(pin))]])
 
-    for (const obsolete of [this.#rows.get(pin.userId), ...this.#obsoleteRows]) {
+    for (const obsolete of [this.#rowByUser.get(pin.userId), ...this.#obsoleteRows]) {
       if (obsolete !== undefined) {
         changes.set(obsolete, undefined)
       }
@@ -153,11 +159,11 @@ export class Pins {
 
   #setFromRow(row: string, pin: Pin): void {
     this.#lastRow = Number(row.slice(FOLDER.length))
-    this.#rows.set(pin.userId, row)
-    this.#set(pin)
+    this.#rowByUser.set(pin.userId, row)
+    this.#enterInTable(pin)
   }
 
-  #set(pin: Pin): void {
+  #enterInTable(pin: Pin): void {
     const { keyChange, evicted } = this.table.set(pin)
     if (keyChange !== undefined) {
       getAccount(this.#host).emitKeyChange(keyChange)
@@ -167,9 +173,9 @@ export class Pins {
       return
     }
 
-    const evictedRow = this.#rows.get(evicted)
+    const evictedRow = this.#rowByUser.get(evicted)
     if (evictedRow !== undefined) {
-      this.#rows.delete(evicted)
+      this.#rowByUser.delete(evicted)
       this.#obsoleteRows.add(evictedRow)
     }
   }

@@ -12,8 +12,8 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 const CONSONANTS = 'bdfghjklmnprstvz'
 const VOWELS = 'aiou'
 /** The alphabet of each letter in a word. The letters are the digits of a 16-bit number. */
-const WORD = [CONSONANTS, VOWELS, CONSONANTS, VOWELS, CONSONANTS]
-const WORDS = 10
+const WORD_ALPHABETS = [CONSONANTS, VOWELS, CONSONANTS, VOWELS, CONSONANTS]
+const WORD_COUNT = 10
 const RANDOM_BYTES = 16
 /** The largest prime below 2^32. */
 const PRIME = 4_294_967_291
@@ -49,8 +49,9 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
   const letters = phrase.toLowerCase().replace(/[^a-z]/g, '')
   const random = new Uint8Array(RANDOM_BYTES)
 
+  // Each word holds two bytes. The last two words are the checksum, which is checked below.
   for (let index = 0; index < RANDOM_BYTES / 2; index++) {
-    const value = parseWord(letters.slice(index * WORD.length))
+    const value = parseWord(letters.slice(index * WORD_ALPHABETS.length))
     random.set([value >> 8, value], 2 * index)
   }
 
@@ -59,10 +60,10 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
     return concat([random, utf8(LABEL)])
   }
 
-  const isComplete = letters.length === WORDS * WORD.length
+  const isComplete = letters.length === WORD_COUNT * WORD_ALPHABETS.length
   const problem = isComplete
     ? 'contains a typo'
-    : `must have ${WORDS} words of ${WORD.length} letters`
+    : `must have ${WORD_COUNT} words of ${WORD_ALPHABETS.length} letters`
   throw new WaypostError('identity-locked', `the recovery phrase ${problem}`, {
     reason: 'wrong-passphrase',
     hint: 'Ask the user to check the phrase and enter it again.',
@@ -75,14 +76,14 @@ function spell(random: Uint8Array): string[] {
   const view = new DataView(concat([random, new Uint8Array(4)]).buffer)
   view.setUint32(RANDOM_BYTES, checksum)
 
-  return Array.from({ length: WORDS }, (_, index) => spellWord(view.getUint16(2 * index)))
+  return Array.from({ length: WORD_COUNT }, (_, index) => spellWord(view.getUint16(2 * index)))
 }
 
 function spellWord(value: number): string {
   let word = ''
   let remaining = value
 
-  for (const alphabet of [...WORD].reverse()) {
+  for (const alphabet of [...WORD_ALPHABETS].reverse()) {
     word = alphabet.charAt(remaining % alphabet.length) + word
     remaining = Math.floor(remaining / alphabet.length)
   }
@@ -93,7 +94,7 @@ function spellWord(value: number): string {
 /** Reads the word at the start of `letters`. An invalid word gives an arbitrary value. */
 function parseWord(letters: string): number {
   let value = 0
-  for (const [position, alphabet] of WORD.entries()) {
+  for (const [position, alphabet] of WORD_ALPHABETS.entries()) {
     value = value * alphabet.length + alphabet.indexOf(letters.charAt(position))
   }
 

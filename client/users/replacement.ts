@@ -65,10 +65,12 @@ export async function runReplacement(
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
   }
 
+  // With `auth`, the server ends the user's other logins, and can supply the next secret.
   const issued = await account.login?.beginReplacement({ wantsSecret: isFromServer })
   const secret = options.secret ?? (issued?.secret as IdentitySecret)
 
-  // A thief may have kept this device from enrolling, by using up the reserve that is now refilled.
+  // A thief may have kept this device from enrolling, by using up the user's storage budget.
+  // Beginning the replacement has refilled the part for recovery, so we try again.
   const users = usersOf(waypost)
   if (account.hasToken) {
     await users.requireEnrolment()
@@ -76,11 +78,13 @@ export async function runReplacement(
 
   const isUser = (await users.enrolment()) !== undefined
   if (isUser) {
-    await checkToken(edge)
+    await requireRightToReplace(edge)
   } else {
-    await checkOpen(edge)
+    await requireOpenEdge(edge)
   }
 
+  // Once the next identity exists, we move the documents to it, and connect with it to change the
+  // directory. `abandoned` names the identities of earlier attempts, which may have documents too.
   const replacing = replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
@@ -107,10 +111,10 @@ export async function runReplacement(
 }
 
 /**
- * The documents move before the edge sees the replacement, so a refusal then would leave them with
- * a key that it does not accept.
+ * Checks the token in advance. The documents move before the edge sees the replacement, so a
+ * refusal then would leave them with a key that it does not accept.
  */
-async function checkToken(edge: EdgeAccess): Promise<void> {
+async function requireRightToReplace(edge: EdgeAccess): Promise<void> {
   const init = { withNewToken: true }
   const { mayReplace } = await request<{ mayReplace: boolean }>(edge, 'v1/devices', init)
 
@@ -120,7 +124,7 @@ async function checkToken(edge: EdgeAccess): Promise<void> {
   }
 }
 
-async function checkOpen(edge: EdgeAccess): Promise<void> {
+async function requireOpenEdge(edge: EdgeAccess): Promise<void> {
   const info = await edge.info()
   if (info === undefined) {
     throw new WaypostError('edge-unreachable', `${edge.url.origin} did not answer`)

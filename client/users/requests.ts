@@ -43,18 +43,23 @@ export async function request<Body>(
       return (await response.json()) as Body
     }
 
-    const { code: cause = '', message = `status ${response.status}` } =
-      await readEdgeError(response)
-    if (cause === 'identity-replaced' || cause === 'device-removed') {
-      throw identityError(cause, message, { cause })
+    const edgeError = await readEdgeError(response)
+    const edgeCode = edgeError.code ?? ''
+    const { message = `status ${response.status}` } = edgeError
+    if (edgeCode === 'identity-replaced' || edgeCode === 'device-removed') {
+      throw identityError(edgeCode, message, { cause: edgeCode })
     }
 
-    const { code, hint } = REFUSALS[cause] ?? {}
-    if (code === undefined && [403, 429].includes(response.status)) {
+    const { code, hint } = REFUSALS[edgeCode] ?? {}
+    const isGeneralRefusal = code === undefined && [403, 429].includes(response.status)
+    if (isGeneralRefusal) {
       throw responseError(edge.url, response.status, await response.text())
     }
 
-    throw new WaypostError(code ?? 'edge-unreachable', message, { cause, ...(hint && { hint }) })
+    throw new WaypostError(code ?? 'edge-unreachable', message, {
+      cause: edgeCode,
+      ...(hint && { hint }),
+    })
   } catch (cause) {
     if (cause instanceof WaypostError) {
       throw cause

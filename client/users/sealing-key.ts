@@ -2,6 +2,8 @@
 // encrypt for it while it is offline. Unlike a prekey, this key is the same on all devices and
 // never expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is
 // kept for a user's next login.
+//
+// A *sealing key* is a public key for encryption, as opposed to one for signatures.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -21,6 +23,7 @@ import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
+/** The label with which an identity derives the seed of its sealing key from its secret. */
 export const SEALING_SEED_USE = 'sealing'
 
 export function sealingSeedOf({ waypost }: FeatureHost, identity?: Identity) {

@@ -25,7 +25,10 @@ export class AttachmentList {
     return this.#firstIds(1).length === 0
   }
 
-  /** Lists an attachment before it cancels its expiry, so that a crash cannot leave an orphan. */
+  /**
+   * Makes an upload live as long as the document. Resolves to false if it has already expired. It
+   * is listed before its expiry is cancelled, so that a crash cannot leave an orphan.
+   */
   adopt(id: string): Promise<boolean> {
     return this.#changes.run(async () => {
       const { kv } = this.#ctx.storage
@@ -33,16 +36,19 @@ export class AttachmentList {
         kv.put(PREFIX + id, true)
       }
 
-      const isKept = await this.#attachment(id).keep()
-      if (!isKept) {
+      const stillExists = await this.#attachment(id).keep()
+      if (!stillExists) {
         kv.delete(PREFIX + id)
       }
 
-      return isKept
+      return stillExists
     })
   }
 
-  /** The attachment can be adopted again for as long as a deleted document can be restored. */
+  /**
+   * Unlists an attachment and lets it expire. It can be adopted again for as long as a deleted
+   * document can be restored.
+   */
   detach(id: string): Promise<void> {
     return this.#changes.run(async () => {
       await this.#attachment(id).detach(UNDELETE_PERIOD_MS)

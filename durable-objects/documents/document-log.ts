@@ -4,14 +4,17 @@
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
+//
+// The *catalogue* is the private document that lists a user's other documents, and a *share*
+// announces one that the user has not opened yet. A *lease* holds the rights of a socket's token.
+// An *open* edge has no tokens.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import type { Rate } from '../../protocol/core/base/token-bucket.ts'
-import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
+import { HOUR_MS, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { NOTHING, withReserve } from '../../protocol/core/edge/budget/machine.ts'
@@ -42,36 +45,18 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { AttachmentList } from './attachment-list.ts'
+import type { KeyStanding, LogClient, SocketRecord } from './log-client.ts'
 import { NEW_DOCUMENT_COST } from './log-costs.ts'
-import { type KeyStanding, type LogClient, LogServer, type SocketRecord } from './log-server.ts'
-
-/**
- * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
- * member. A larger frame closes the socket with `too-large`.
- */
-const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
-/**
- * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an
- * unauthenticated socket is closed with `edge-busy` to make room. If there is none, the member with
- * the most sockets loses one. A full room and the application's server fit together.
- */
-const DOCUMENT_SOCKETS_MAX = 1_024
-/**
- * The object restarts if its sockets have this many unread bytes in total. An individual slow
- * socket is closed much earlier.
- */
-const DOCUMENT_UNREAD_MAX = 32 * MIB
-/**
- * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`,
- * and its client reconnects.
- */
-const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
-const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
-/**
- * When a client requests a sweep, sockets that have not pinged for this long are closed. The
- * remaining clients then remove the presence of the closed sockets.
- */
-const DOCUMENT_SILENCE_MS = 30_000
+import { LogServer } from './log-server.ts'
+import {
+  baseCost,
+  DOCUMENT_COST,
+  DOCUMENT_FRAME_BYTES_MAX,
+  DOCUMENT_RATE,
+  DOCUMENT_SILENCE_MS,
+  DOCUMENT_SOCKETS_MAX,
+  DOCUMENT_UNREAD_MAX,
+} from './socket-limits.ts'
 
 /** If attachments cannot be deleted with their document, we try again after this time. */
 const ATTACHMENTS_RETRY_MS = HOUR_MS
@@ -81,25 +66,11 @@ const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
 const EXPIRY_KEY = 'expiresAtMs'
+/** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
+const NO_EXPIRY = 0
 
 function shareFrame(share: Share): Uint8Array {
   return documentFrame('share', 0, encode(SHARE, share))
-}
-
-/** Returns the tokens that a frame costs regardless of its length. */
-function baseCost({ kind }: DocumentFrame): number {
-  switch (kind) {
-    case 'edit':
-    case 'presence':
-      return DOCUMENT_COST.live
-
-    case 'append':
-    case 'appendRun':
-      return DOCUMENT_COST.append
-
-    default:
-      return DOCUMENT_COST.request
-  }
 }
 
 /** What a socket keeps while the object hibernates. */
@@ -115,7 +86,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
-    restore: (record, socket) => this.#connect(socket, record as StoredRecord),
+    restore: (record, socket) => this.#createClient(socket, record as StoredRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
@@ -151,7 +122,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       },
       used: ({ payer }) => {
         markStored(this.ctx.storage)
-        this.#noteUse(payer?.())
+        this.#recordUse(payer?.())
         this.#scheduleErasure()
       },
     })
@@ -187,7 +158,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
     this.#isOpenEdge = upgrade.lease === undefined
-    sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
+    sockets.add(upgrade, this.#createClient(upgrade.socket, record), {}, record)
 
     // The first frame travels with the upgrade, which saves a round trip.
     await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
@@ -255,7 +226,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
-  #connect(socket: WebSocket, record: StoredRecord): LogClient {
+  #createClient(socket: WebSocket, record: StoredRecord): LogClient {
     const payer = () => this.sockets.tagsOf(socket).payer
     const client: LogClient = {
       record,
@@ -288,6 +259,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return { id: peerIdText(peer), connectionId, userId, claims }
   }
 
+  /**
+   * Looks up whether an identity's key belongs to the lease's user, and if not, whether a thief may
+   * have it.
+   */
   async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
     if (lease === undefined) {
       return 'usable'
@@ -399,16 +374,16 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return true
   }
 
-  /** Deletes one sender's share of a document, or those of all senders if `sender` is true. */
-  deleteShares(document: string, sender: string | true): void {
+  /** Deletes one sender's share of a document, or without `sender`, those of all senders. */
+  deleteShares(document: string, sender?: string): void {
     for (const share of this.#shares(`share/${document}/`)) {
-      if (sender !== true && sender !== share.sender) {
+      if (sender !== undefined && sender !== share.sender) {
         continue
       }
 
       this.ctx.storage.kv.delete(shareKey(share))
       this.ctx.waitUntil(this.#budget.release(shareFrame(share).length))
-      this.#announceShare({ ...share, sealed: NO_BYTES })
+      this.#announceShare({ ...share, sealed: NO_BYTES }) // An empty share means a deletion.
     }
   }
 
@@ -427,6 +402,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   // ---- erasure and expiry -----------------------------------------------------------------------
 
+  /**
+   * Erases a deleted document's content and attachments once that is due, and deletes a document
+   * that has been idle for too long.
+   */
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
@@ -451,7 +430,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
   async #deleteIfIdle(): Promise<void> {
     const isInUse = [...this.sockets.all.values()].some(({ record }) => record.isPresent)
-    if (this.#idleMs === 0 || isInUse) {
+    if (this.#idleMs === NO_EXPIRY || isInUse) {
       this.#postponeExpiry()
     }
 
@@ -481,9 +460,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#alarm.noLaterThan(Date.now() + SECOND_MS)
   }
 
+  /** Sets the alarm for the time at which a deleted document's content is erased. */
   #scheduleErasure(): void {
     const { erasesAtMs, head } = this.#server.log
-    if (head.seq > 0 || !this.#server.isPastUndeleting) {
+    const isAlreadyErased = head.seq === 0 && this.#server.isPastUndeleting
+    if (!isAlreadyErased) {
       this.#alarm.noLaterThan(erasesAtMs)
     }
   }
@@ -497,7 +478,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
    * one address cannot keep any number of documents alive for free. Storing the first expiry time
    * is included in the cost of creating the document.
    */
-  #noteUse(payer: Payer): void {
+  #recordUse(payer: Payer): void {
     const storedExpiryMs = this.ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
     if (payer === undefined || storedExpiryMs >= Date.now() + this.#idleMs) {
       return this.#postponeExpiry()
@@ -522,7 +503,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const idleMs = this.#idleMs
     const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
 
-    if (idleMs === 0 || this.#isOpenEdge === false) {
+    const neverExpires = idleMs === NO_EXPIRY || this.#isOpenEdge === false
+    if (neverExpires) {
       if (storedExpiryMs > 0) {
         kv.delete(EXPIRY_KEY)
       }

@@ -2,6 +2,10 @@
 //
 // An admin must be able to remove a member even if the budget is used up. So each entry that adds a
 // slot to the roster pays in advance for the removal of that slot.
+//
+// The *roster* is the signed list of members, with a *slot* for each. An *envelope* holds the
+// document's keys, encrypted for one slot. A removal replaces the envelopes of all who stay, and
+// lists the hashes of the departing members' edits that remain valid.
 
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
@@ -51,9 +55,10 @@ export function envelopeBytes({ envelopes }: LogEntry): number {
 }
 
 /**
- * Every removal follows the end of a slot, so there are no more of them than were paid for. Their
- * envelopes replace older ones. But an admin could pad a removal, so it is free only if it is no
- * larger than an honest one, which lists each departing member's edits once.
+ * Returns true if this entry is a removal that has been paid for in advance. Every removal follows
+ * the end of a slot, so there are no more of them than were paid for, and their envelopes replace
+ * older ones. But an admin could pad a removal, so it is free only if it is no larger than an
+ * honest one, which lists each departing member's edits once.
  */
 export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
   const { ended = [], rotation } = change
@@ -61,6 +66,7 @@ export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterC
     return false
   }
 
+  // A member departs if no earlier removal has dealt with it, and this one gives it no new keys.
   const isDeparting = (signer: number) =>
     !log.roster.isRotatedOut(signer) &&
     !rotation.envelopes.has(log.roster.slots[signer] as RosterSlot)

@@ -3,16 +3,18 @@
 // The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature
 // and its author's role, relays live frames between members, and asks a writer for a checkpoint
 // when the log grows long. protocol/documents/README.md specifies the frames and the rules.
+//
+// The *roster* is the signed list of members, with a *slot* for each. An *envelope* holds the
+// document's keys, encrypted for one slot. A *checkpoint* is a snapshot that replaces the log's
+// beginning, and a *seq* numbers the log's entries. A *run* is a series of roster entries of which
+// only the last is signed.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import {
   CATALOGUE_SALT,
@@ -34,25 +36,19 @@ import {
   type DocumentFrame,
   documentFrame,
   ENTRY_LIST,
-  encodeSender,
   type LogPage,
   pageFrame,
   parseRead,
-  RELAYED_PRESENCE,
   RESULTS,
   type ReadRequest,
   type RequestResult,
-  type Sender,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
-import {
-  BLOB_BYTES_MAX,
-  CHUNK_BYTES,
-  INVITATION_LIFETIME_MS,
-  LIVE_BYTES_MAX,
-  REMOVAL_PAUSE_MS,
-} from '../../protocol/documents/limits.ts'
+import { BLOB_BYTES_MAX, CHUNK_BYTES, REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
 import type { RosterChange, RosterSlot } from '../../protocol/documents/roster.ts'
+import { LiveRelay } from './live-relay.ts'
+import { isDenial, LogAccess } from './log-access.ts'
+import { type Caller, hasWrongRole, type LogClient, lacksRight } from './log-client.ts'
 import {
   envelopeBytes,
   isPrepaidRemoval,
@@ -61,55 +57,13 @@ import {
   storageCost,
 } from './log-costs.ts'
 import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
+import { addUploadPart, dropUpload, isBlobOf, uploadedParts } from './uploads.ts'
 
 /** The roster entries with which users shut a thief out, or undo what it has done. */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 
-/** The state of a socket that survives hibernation. */
-export interface SocketRecord {
-  readonly address: number
-  /** The document's id. */
-  readonly id: Uint8Array
-  /** The socket's slot in the roster, after a valid `read`. */
-  slot?: number | undefined
-  /** True while the socket has read the whole log. New entries are pushed to such sockets. */
-  isCurrent?: boolean
-  /**
-   * True once the socket has caught up for the first time. Live frames are relayed to such sockets.
-   */
-  isPresent?: boolean
-  /** True if this socket has uploaded the first entry, and so may be restoring lost data. */
-  hasCreated?: boolean
-}
-
-/**
- * How an identity's key relates to a socket's user. It is `foreign` if it belongs to another user,
- * and `exposed` if that user has also removed a device that has it, or has replaced it.
- */
-export type KeyStanding = 'usable' | 'foreign' | 'exposed'
-
-export interface LogClient {
-  readonly record: SocketRecord
-  /** Rights that the user lacks on a closed edge. */
-  denied(): number
-  send(frame: Uint8Array): void
-  save(): void
-  close(refusal: RefusalCode): void
-  /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
-  pay?(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
-  /** Resolves to false, and closes the socket, if its user may have lost access. */
-  confirmAccess?(): Promise<boolean>
-  standingOf?(id: Uint8Array): Promise<KeyStanding>
-  payer?(): Payer
-  /** The peer id that the socket's pass proves. */
-  peer?(): Uint8Array | undefined
-  /** The peer and the user that the other members see. */
-  sender(): Sender
-  /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
-  release?(bytes: number): void
-}
-
-type Caller = Pick<LogClient, 'peer' | 'standingOf'>
+/** Stands for `unreadSeq` if the client only passes on an entry that was made earlier. */
+const NO_READ_CHECK = 0
 
 export interface LogServerOptions {
   readonly rows: Rows
@@ -123,41 +77,13 @@ export interface LogServerOptions {
   welcome?(client: LogClient): void
 }
 
-/**
- * Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature.
- */
-const SEAL_BYTES = 128
-/**
- * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum
- * size. Above this limit, the upload that has been idle longest is dropped.
- */
-const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
-/**
- * Uploads in progress. The map is global because all documents in an isolate share its memory
- * limit.
- */
-const uploads = new Map<LogClient, Uint8Array[]>()
-
-function dropOldestUploads(): void {
-  let partCount = [...uploads.values()].flat().length
-
-  for (const [client, parts] of uploads) {
-    if (partCount <= UPLOAD_PARTS_MAX) {
-      break
-    }
-
-    uploads.delete(client)
-    partCount -= parts.length
-  }
-}
-
 export class LogServer {
   readonly clients = new Set<LogClient>()
   readonly log: LogStore
   readonly #options: LogServerOptions
+  readonly #access: LogAccess
+  readonly #live: LiveRelay
   readonly #requests = new SerialQueue()
-  /** The sockets whose Sender all others know. After hibernation, we simply send it again. */
-  readonly #introduced = new Set<LogClient>()
   /**
    * Edits are rejected until this time, so that a writer cannot block its own removal by appending
    * constantly.
@@ -172,6 +98,8 @@ export class LogServer {
   constructor(options: LogServerOptions) {
     this.#options = options
     this.log = new LogStore(options.rows)
+    this.#access = new LogAccess(this.log, options)
+    this.#live = new LiveRelay(this.clients, this.#access)
   }
 
   /**
@@ -179,7 +107,7 @@ export class LogServer {
    */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
     if (frame.kind === 'edit' || frame.kind === 'presence') {
-      this.#relay(client, frame)
+      this.#live.relay(client, frame)
       return undefined
     }
 
@@ -200,9 +128,8 @@ export class LogServer {
 
   remove(client: LogClient): void {
     this.clients.delete(client)
-    this.#introduced.delete(client)
-    uploads.delete(client)
-    this.#endPresence(client)
+    dropUpload(client)
+    this.#live.remove(client)
   }
 
   /** True once a deleted document can no longer be undeleted. */
@@ -217,9 +144,14 @@ export class LogServer {
     )
   }
 
+  /** For requests that do not come over a socket. */
+  isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+    return this.#access.isWriter(accessKey, caller)
+  }
+
   /** Call this when a client's rights or claims have changed. */
   reviewAccess(client: LogClient): void {
-    const slot = this.#findMember(client)
+    const slot = this.#access.findMember(client)
     if (slot !== undefined && hasWrongRole(client, slot)) {
       this.#deny(client, 'wrong-role')
       return
@@ -230,11 +162,11 @@ export class LogServer {
     }
 
     if (lacksRight(client, 'presence')) {
-      this.#endPresence(client)
+      this.#live.endPresence(client)
     }
 
     // The socket joins anew, so that it still gets live frames, and is shown with its new access.
-    this.#beginPresence(client)
+    this.#live.beginPresence(client)
   }
 
   async #handleRequest(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
@@ -257,7 +189,11 @@ export class LogServer {
         return respond('ok')
 
       case 'upload':
-        return respond(this.#upload(client, number, payload))
+        if (!this.#access.mayWrite(client)) {
+          return respond('not-allowed')
+        }
+
+        return respond(addUploadPart(client, number, payload))
 
       case 'appendRun':
         return respond(await this.#appendRun(client, payload).catch(asQuotaResult))
@@ -270,7 +206,7 @@ export class LogServer {
       }
 
       case 'readVersion': {
-        if (!this.#isAdmin(client)) {
+        if (!this.#access.isAdmin(client)) {
           return respond('not-allowed')
         }
 
@@ -283,68 +219,9 @@ export class LogServer {
     }
   }
 
-  // ---- access -----------------------------------------------------------------------------------
-
-  /**
-   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
-   * added for the caller's peer id.
-   */
-  async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
-    const hash = await this.#options.suite.hash.sha256(accessKey)
-    const { slots, version } = this.log.roster
-    const own = slots.filter(
-      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
-    )
-
-    const current = own.findLast((slot) => slot.until > version && !this.#hasExpired(slot))
-    return current ?? this.#explainDenial(own.at(-1))
-  }
-
-  /** For requests that do not come over a socket. */
-  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
-    const slot = await this.#authenticate(accessKey, caller)
-    return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
-  }
-
-  /**
-   * A removed device still has its user's keys, and its thief may have an account of its own. So on
-   * a closed edge, a member's keys work only with a token of that member's user.
-   */
-  async #authenticate(
-    accessKey: Uint8Array,
-    caller: Caller,
-    checkedSlot?: number,
-  ): Promise<RosterSlot | Denial> {
-    const slot = await this.findSlot(accessKey, caller.peer?.())
-    if (typeof slot !== 'object' || slot.number === checkedSlot) {
-      return slot
-    }
-
-    const standing = await this.#standingOf(slot, caller)
-    return standing === 'usable' ? slot : 'unknown'
-  }
-
-  async #standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
-    const isPassword = slot.number === 0 && slot.role !== 'admin'
-    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
-    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
-      return 'usable'
-    }
-
-    const standing = await caller.standingOf?.(slot.id)
-    return standing ?? 'usable'
-  }
-
-  #explainDenial(ended: RosterSlot | undefined): Denial {
-    if (ended === undefined) {
-      return 'unknown'
-    }
-
-    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
-  }
-
+  /** Takes a socket's access away and tells it why. It stays open, so it can try another key. */
   #deny(client: LogClient, denial: Denial): void {
-    this.#endPresence(client)
+    this.#live.endPresence(client)
 
     client.record.slot = undefined
     client.record.isCurrent = false
@@ -354,44 +231,21 @@ export class LogServer {
     client.send(documentFrame('denied', this.log.roster.version, reason))
   }
 
-  #findMember({ record }: LogClient): RosterSlot | undefined {
-    const slot = record.slot === undefined ? undefined : this.log.roster.slots[record.slot]
-    return slot && this.#hasContentFor(slot) ? slot : undefined
-  }
-
-  /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
-  #hasContentFor({ invitation }: RosterSlot): boolean {
-    return invitation === undefined && !this.log.roster.isDeleted
-  }
-
-  #isAdmin(client: LogClient): boolean {
-    return this.#findMember(client)?.role === 'admin'
-  }
-
-  #mayWrite(client: LogClient): boolean {
-    const role = this.#findMember(client)?.role ?? 'read'
-    return role !== 'read' && !lacksRight(client, 'send')
-  }
-
-  #hasExpired(slot: RosterSlot | undefined): boolean {
-    if (slot?.invitation === undefined) {
-      return false
-    }
-
-    return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
-  }
-
   // ---- reading ----------------------------------------------------------------------------------
 
+  /**
+   * Authenticates the socket, and sends it the next page. With the last page, a member starts to
+   * receive new entries and live frames.
+   */
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
-    const slot = await this.#authenticate(request.accessKey, client, record.slot)
+    const slot = await this.#access.authenticate(request.accessKey, client, record.slot)
 
     if (!this.clients.has(client)) {
       return
     }
 
-    if (typeof slot !== 'object') {
+    if (isDenial(slot)) {
       return this.#deny(client, slot)
     }
 
@@ -400,7 +254,7 @@ export class LogServer {
     }
 
     const page = this.#nextPage(request, slot)
-    const isMember = this.#hasContentFor(slot)
+    const isMember = this.#access.hasContentFor(slot)
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
 
@@ -411,9 +265,9 @@ export class LogServer {
     client.send(pageFrame(page))
 
     if (!isMember) {
-      this.#endPresence(client)
+      this.#live.endPresence(client)
     } else if (page.isLast && !record.isPresent) {
-      this.#beginPresence(client)
+      this.#live.beginPresence(client)
       this.#requestCheckpointIfDue(client)
     }
 
@@ -423,10 +277,10 @@ export class LogServer {
       this.#options.used(client)
     }
 
-    if (this.#isAdmin(client)) {
-      this.log.noteAdminVisit(this.#options.nowMs())
+    if (this.#access.isAdmin(client)) {
+      this.log.recordAdminVisit(this.#options.nowMs())
       if (page.checkpoint.length > 0 || !page.isLast) {
-        this.#holdCheckpoint()
+        this.#pauseWritersCheckpoints()
       }
     }
   }
@@ -439,7 +293,7 @@ export class LogServer {
     const { log } = this
     const roster = log.rosterAfter(request.version)
     const hasMoreRoster = request.version + roster.length < log.roster.version
-    if (hasMoreRoster || !this.#hasContentFor(slot)) {
+    if (hasMoreRoster || !this.#access.hasContentFor(slot)) {
       return this.#pageWith({ roster, after: request.seq })
     }
 
@@ -477,16 +331,17 @@ export class LogServer {
 
   #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
     const { log } = this
-    if (this.#isAdmin(client)) {
-      this.#holdCheckpoint()
+    if (this.#access.isAdmin(client)) {
+      this.#pauseWritersCheckpoints()
       return log.blobPart(kind, seq, index)
     }
 
+    // Only admins may read the blobs of the backups.
     const isCurrent = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
-    return isCurrent && this.#findMember(client) ? log.blobPart(kind, seq, index) : undefined
+    return isCurrent && this.#access.findMember(client) ? log.blobPart(kind, seq, index) : undefined
   }
 
-  #holdCheckpoint(): void {
+  #pauseWritersCheckpoints(): void {
     this.#adminReadsUntilMs = this.#options.nowMs() + REMOVAL_PAUSE_MS
   }
 
@@ -504,69 +359,20 @@ export class LogServer {
     }
   }
 
-  // ---- live frames ------------------------------------------------------------------------------
-
-  #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
-    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) {
-      return client.close('too-large')
-    }
-
-    const { address, isPresent } = client.record
-    if (!isPresent) {
-      return
-    }
-
-    // A live edit requires write access, because the members who receive the edit may append it to
-    // the log.
-    if (kind === 'edit' && this.#mayWrite(client)) {
-      this.#broadcast(documentFrame(kind, address, payload), client)
-    }
-
-    if (kind === 'presence' && !lacksRight(client, 'presence')) {
-      const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
-      const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
-      this.#introduced.add(client)
-      this.#broadcast(documentFrame(kind, address, relayed), client)
-    }
-  }
-
-  /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
-  #beginPresence(client: LogClient): void {
-    client.record.isPresent = true
-    this.#introduced.clear()
-
-    const others = [...this.clients].filter(({ record }) => record.isPresent).length - 1
-    client.send(documentFrame('joined', others, encodeSender(client.sender())))
-    this.#broadcast(documentFrame('joined', others), client)
-  }
-
-  #endPresence({ record }: LogClient): void {
-    if (!record.isPresent) {
-      return
-    }
-
-    record.isPresent = false
-    this.#broadcast(documentFrame('left', record.address))
-  }
-
-  #broadcast(frame: Uint8Array, sender?: LogClient): void {
-    for (const client of this.clients) {
-      if (client.record.isPresent && client !== sender) {
-        client.send(frame)
-      }
-    }
-  }
-
   // ---- edits and checkpoints --------------------------------------------------------------------
 
+  /**
+   * Checks and stores one entry of any kind. With a roster entry, `unreadSeq` is the first seq that
+   * its author has not read, or `NO_READ_CHECK`.
+   */
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
-    const parts = uploads.get(client) ?? []
+    const parts = uploadedParts(client)
     const entry = await signatures.parse(bytes)
 
     // A client goes on appending small edits while it uploads a checkpoint.
     if (entry.kind !== 'edit') {
-      uploads.delete(client)
+      dropUpload(client)
     }
 
     if (!isEdit(entry) && entry.kind !== 'checkpoint') {
@@ -581,7 +387,7 @@ export class LogServer {
     }
 
     const isOwn = entry.signer === client.record.slot && (await signatures.verify([entry]))
-    if (!isOwn || !this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) {
+    if (!isOwn || !this.#access.mayWrite(client) || entry.body.length > CHUNK_BYTES) {
       return 'not-allowed'
     }
 
@@ -602,7 +408,7 @@ export class LogServer {
     }
 
     const isLarge = entry.kind === 'largeEdit'
-    if (isLarge && !(await this.#isBlobOf(entry, parts))) {
+    if (isLarge && !(await isBlobOf(this.#options.suite, entry, parts))) {
       return 'needs-blob'
     }
 
@@ -625,39 +431,10 @@ export class LogServer {
     return 'ok'
   }
 
-  #upload(client: LogClient, index: number, part: Uint8Array): RequestResult {
-    if (!this.#mayWrite(client)) {
-      return 'not-allowed'
-    }
-
-    const parts = index === 0 ? [] : (uploads.get(client) ?? [])
-    uploads.delete(client)
-
-    const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
-    if (!isNext || part.length > CHUNK_BYTES) {
-      return 'stale'
-    }
-
-    uploads.set(client, [...parts, part.slice()])
-
-    dropOldestUploads()
-
-    return 'ok'
-  }
-
-  async #isBlobOf(entry: LogEntry, parts: readonly Uint8Array[]): Promise<boolean> {
-    const { hash, length } = blobOf(entry)
-    const hasRightLength = (part: Uint8Array, index: number) =>
-      part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES)
-
-    const hasAllParts = parts.length === Math.ceil(length / CHUNK_BYTES)
-    if (length > BLOB_BYTES_MAX || !hasAllParts || !parts.every(hasRightLength)) {
-      return false
-    }
-
-    return equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
-  }
-
+  /**
+   * Replaces the log's beginning with a checkpoint, which must end at a later position of this log
+   * than the last one did.
+   */
   async #compact(
     client: LogClient,
     entry: LogEntry,
@@ -673,7 +450,7 @@ export class LogServer {
       return 'over-quota'
     }
 
-    if (!(await this.#isBlobOf(entry, parts))) {
+    if (!(await isBlobOf(this.#options.suite, entry, parts))) {
       return 'needs-blob'
     }
 
@@ -707,7 +484,7 @@ export class LogServer {
 
   #mayCompact(client: LogClient): boolean {
     const isAdminReading = this.#options.nowMs() < this.#adminReadsUntilMs
-    return this.#mayWrite(client) && (this.#isAdmin(client) || !isAdminReading)
+    return this.#access.mayWrite(client) && (this.#access.isAdmin(client) || !isAdminReading)
   }
 
   // ---- the roster -------------------------------------------------------------------------------
@@ -717,7 +494,7 @@ export class LogServer {
     const encoded = decode(ENTRY_LIST, payload)
     const run = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
 
-    return this.#changeRoster(client, run, signatures, 0)
+    return this.#changeRoster(client, run, signatures, NO_READ_CHECK)
   }
 
   /**
@@ -736,8 +513,9 @@ export class LogServer {
       return 'not-allowed'
     }
 
+    // An entry that is not the next one is useful only if it brings envelopes that we lack.
     if (entry.version !== log.roster.version) {
-      return this.#addEnvelopes(client, entry, signatures)
+      return this.#addMissingEnvelopes(client, entry, signatures)
     }
 
     const { kind } = entry
@@ -750,7 +528,8 @@ export class LogServer {
 
     // A removal lists the entries that stay valid, so its author must know the checkpoint and the
     // whole log.
-    const isBehind = unreadSeq > 0 && (unreadSeq <= log.head.seq || !client.record.isCurrent)
+    const hasUnreadChanges = unreadSeq <= log.head.seq || !client.record.isCurrent
+    const isBehind = unreadSeq !== NO_READ_CHECK && hasUnreadChanges
     if (kind === 'remove' && isBehind) {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
@@ -814,7 +593,7 @@ export class LogServer {
 
     // Admins are exempt from the expiry check, because after a restore from backup they may have to
     // upload a join whose invitation has since expired.
-    if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
+    if (entry.kind === 'join' && !this.#access.isAdmin(client) && this.#access.hasExpired(signer)) {
       return false
     }
 
@@ -826,23 +605,27 @@ export class LogServer {
       return false
     }
 
-    // Members pass on each other's entries, and would do so for a removed device too.
+    // Members pass on each other's entries, and would do so for a removed device too. So we refuse
+    // an entry signed with an exposed key, unless this socket is restoring a lost document.
     if (signer === undefined || client.record.hasCreated) {
       return true
     }
 
-    const standing = await this.#standingOf(signer, client)
+    const standing = await this.#access.standingOf(signer, client)
     return standing !== 'exposed'
   }
 
-  /** A user finds deleted documents in the catalogue, so that must not be deleted itself. */
+  /**
+   * The catalogue is the document that lists a user's other documents. The user finds deleted ones
+   * there, so it must not be deleted itself.
+   */
   async #isCatalogue({ record }: LogClient): Promise<boolean> {
     const creator = this.log.roster.slots[0]?.id ?? NO_BYTES
     const id = await documentId(this.#options.suite.hash, creator, CATALOGUE_SALT)
     return equalBytes(id, record.id)
   }
 
-  async #addEnvelopes(
+  async #addMissingEnvelopes(
     client: LogClient,
     entry: LogEntry,
     signatures: EntrySignatures,
@@ -892,25 +675,12 @@ export class LogServer {
       client.record.slot = this.log.roster.find(ended.id)?.number
 
       if (client.record.slot === undefined) {
-        this.#deny(client, this.#explainDenial(ended))
+        this.#deny(client, this.#access.explainDenial(ended))
       } else {
         client.save()
       }
     }
   }
-}
-
-function lacksRight(client: LogClient, right: 'send' | 'presence'): boolean {
-  return (client.denied() & DENIED[right]) !== 0
-}
-
-/**
- * In a room's document, the role follows the token. A client opens it with a stored key, so this is
- * how it learns that it must ask for another.
- */
-function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
-  const maySend = !lacksRight(client, 'send')
-  return isGroup === true && maySend !== (role === 'write')
 }
 
 /** Turns a quota error into a result for the client, and throws any other error again. */

@@ -1,6 +1,9 @@
 // Storage for one document: its roster, its checkpoint, the entries after the checkpoint, and its
 // backups. An append writes one row. A backup is a replaced log whose rows have not been deleted,
 // so keeping one copies nothing and cannot fail.
+//
+// The *roster* is the signed list of members. A *checkpoint* is a snapshot that replaces the log's
+// beginning. A *seq* numbers the log's entries, and a *blob* is content too large for an entry.
 
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -90,6 +93,7 @@ export function storedBytes(entries: readonly LogEntry[]): number {
 
 export class LogStore {
   readonly roster = new DocumentRoster()
+  /** The position of the last entry, or that of the checkpoint if none follows it. */
   head: Head
   checkpoint: Checkpoint
   rosterBytes: number
@@ -110,6 +114,7 @@ export class LogStore {
       }
     }
 
+    // Replay the roster. Its signatures were verified when the entries were stored.
     for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
       const entry = fromRow(row)
       this.roster.apply(entry, this.roster.check(entry) ?? {})
@@ -132,6 +137,8 @@ export class LogStore {
     const { checkpointBytes, tailBytes } = this.size
     return this.rosterBytes + checkpointBytes + tailBytes
   }
+
+  // ---- the roster -------------------------------------------------------------------------------
 
   /** When the content of a deleted document is erased. Nobody can bring that time forward. */
   get erasesAtMs(): number | undefined {
@@ -176,6 +183,8 @@ export class LogStore {
     })
   }
 
+  // ---- the log ----------------------------------------------------------------------------------
+
   append(
     entry: LogEntry,
     position: LogPosition,
@@ -189,6 +198,10 @@ export class LogStore {
     this.head = row
   }
 
+  /**
+   * Returns true if the current log passes through this position, so that a client can continue
+   * there.
+   */
   has({ seq, digest }: LogPosition): boolean {
     if (seq < this.checkpoint.seq || seq > this.head.seq) {
       return false
@@ -212,6 +225,7 @@ export class LogStore {
       const entry = fromRow(this.#entryRow(seq + entries.length + 1))
       bytes += entry.content.length + entry.signature.length
 
+      // This entry names the hash of its signer's previous one, so that one needs no signature.
       const previousIndex = signedIndexes.get(`${entry.signer} ${entry.previous}`)
       if (previousIndex !== undefined) {
         const previous = entries[previousIndex] as LogEntry
@@ -240,6 +254,7 @@ export class LogStore {
       return undefined
     }
 
+    // The page continues after `afterSeq`, but stays within this version.
     const after = Math.min(Math.max(afterSeq, checkpoint.seq), lastSeq)
     const { atMs } = after === checkpoint.seq ? checkpoint : this.#entryRow(after)
     const entries = this.entriesAfter(after, lastSeq)
@@ -251,7 +266,10 @@ export class LogStore {
     return this.#rows.get(partKey(kind, seq, index))
   }
 
-  noteAdminVisit(nowMs: number): void {
+  // ---- checkpoints and backups ------------------------------------------------------------------
+
+  /** An admin's visit starts the time after which the oldest backup may be replaced. */
+  recordAdminVisit(nowMs: number): void {
     this.#saveBackups(afterAdminVisit(this.#backups, nowMs))
   }
 
@@ -282,7 +300,7 @@ export class LogStore {
     this.#rows.put('checkpoint', this.checkpoint)
     this.#putBlob('checkpoint', seq, parts)
 
-    return this.#deleteUnused(logsBefore)
+    return this.#deleteUnusedRows(logsBefore)
   }
 
   /** Deletes everything but the roster, and returns the number of bytes freed. */
@@ -295,7 +313,7 @@ export class LogStore {
     this.#rows.delete('checkpoint')
     this.#rows.delete('backups')
 
-    return this.#deleteUnused(logsBefore)
+    return this.#deleteUnusedRows(logsBefore)
   }
 
   get #currentLog(): LogVersion {
@@ -308,7 +326,7 @@ export class LogStore {
   }
 
   /** Deletes the rows of these logs that no remaining log needs, and returns their size. */
-  #deleteUnused(logsBefore: readonly LogVersion[]): number {
+  #deleteUnusedRows(logsBefore: readonly LogVersion[]): number {
     const remaining = this.#logs
     const dropped = logsBefore.filter((log) =>
       remaining.every(({ checkpoint }) => checkpoint.seq !== log.checkpoint.seq),
@@ -331,6 +349,8 @@ export class LogStore {
 
     return freedBytes
   }
+
+  // ---- rows -------------------------------------------------------------------------------------
 
   #entryRow(seq: number): StoredEntry & Head {
     return this.#rows.get(entryKey(seq)) as StoredEntry & Head

@@ -39,7 +39,10 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
   /** Called by the health route. */
   probe(): void {}
 
-  /** No route offers these calls, so that not even TOKEN_SECRET reveals the backend's secret. */
+  /**
+   * Keeps the backend's secret and its list of rooms in the user directory, where they survive a
+   * loss of this object. No route offers these calls, so not even TOKEN_SECRET reveals the secret.
+   */
   #safeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
     return {

@@ -31,6 +31,8 @@ export class ObjectStore implements MemberStore {
 
     const { kv } = this.#storage
     const range = { start: ENTRY_PREFIX + from, end: ENTRY_PREFIX + to }
+
+    // A missing or infinite limit means all entries.
     const options = Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range
     const heads = [...kv.list<Head>(options)]
 
@@ -75,6 +77,7 @@ export class ObjectStore implements MemberStore {
     }
   }
 
+  /** Deletes all parts of a value but the first, so that a shorter value leaves none behind. */
   #deleteLaterParts(key: string): void {
     let index = 1
     while (this.#storage.kv.delete(partKey(key, index))) {

@@ -1,4 +1,8 @@
 // Stores one shard of a network's user directory. protocol/users/directory.ts has the rules.
+//
+// A user's *entry* names its identity, and lies in the shard of the user id. The *claim* leads back
+// from the identity to the user, and lies in the shard of the peer id. A *grant* describes the
+// token with which a socket was admitted. `DirectoryService` documents each method.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -7,6 +11,7 @@ import {
   type DirectoryService,
   type EnrolRequest,
   enrol,
+  isEnrolRefusal,
   isRevoked,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
@@ -17,6 +22,7 @@ import {
   endLogin,
   finishReplacement,
   hasEnded,
+  isVisitRefusal,
   type Visit,
   type VisitOutcome,
 } from '../../protocol/users/logins.ts'
@@ -38,6 +44,8 @@ class DirectoryShard implements DirectoryService {
     this.#storage = ctx.storage
     this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
+
+  // ---- entries and claims -----------------------------------------------------------------------
 
   entry(userId: string) {
     return this.#storage.kv.get<UserEntry>(userKey(userId))
@@ -81,7 +89,7 @@ class DirectoryShard implements DirectoryService {
 
     const before = this.entry(userId)
     const after = enrol(before, applicant, request, Date.now())
-    if (typeof after === 'string' || after === before) {
+    if (isEnrolRefusal(after) || after === before) {
       return after
     }
 
@@ -94,13 +102,15 @@ class DirectoryShard implements DirectoryService {
     return after
   }
 
+  // ---- logins -----------------------------------------------------------------------------------
+
   logins(userId: string) {
     return readLogins(this.#storage, userId)
   }
 
   visit(userId: string, visit: Visit): VisitOutcome {
     const outcome = changeLogins(this.#storage, userId, (logins) => admitVisit(logins, visit))
-    if (typeof outcome === 'string') {
+    if (isVisitRefusal(outcome)) {
       return { kind: 'refused', reason: outcome }
     }
 
@@ -119,6 +129,8 @@ class DirectoryShard implements DirectoryService {
     changeLogins(this.#storage, userId, (logins) => endAllLogins(logins, untilMs))
     return true
   }
+
+  // ---- vouchers, and the records of the application's server ------------------------------------
 
   takeVoucher(accounts: string[], quota: number) {
     const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
@@ -147,6 +159,8 @@ class DirectoryShard implements DirectoryService {
   serverRooms() {
     return Array.from(this.#storage.kv.list<string>({ prefix: SERVER_ROOMS }), ([, room]) => room)
   }
+
+  // ---- revocation -------------------------------------------------------------------------------
 
   standing(userId: string) {
     const entry = this.entry(userId)
@@ -183,6 +197,7 @@ class DirectoryShard implements DirectoryService {
       return status
     }
 
+    // The user's list of objects is full. We drop some that no longer have a socket, and try again.
     await this.#sockets.makeRoom(grant.userId)
     return this.#checkGrantNow(grant, object)
   }
@@ -198,6 +213,8 @@ class DirectoryShard implements DirectoryService {
 
   recheckSockets(userId: string) {
     const entry = this.entry(userId)
+
+    // After a replacement, sockets of the previous identity may still be open too.
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
   }

@@ -67,16 +67,22 @@ export class SocketIndex {
     return true
   }
 
-  /** The sample is random, so that long-lived sockets cannot hide the unused entries. */
+  /**
+   * Asks some of the listed objects whether they still have a socket, and drops those that have
+   * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
+   */
   async makeRoom(userId: string): Promise<void> {
     const objects = this.#readList(userId)
     const start = Math.floor(Math.random() * objects.length)
-    const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE)
+    const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
     await this.#survey(userId, sample, (holder) => holder.hasSocketsOf(userId))
   }
 
-  /** Resolves to the number of objects that could not be told. */
+  /**
+   * Makes each listed object check the user's sockets again. Resolves to the number of objects that
+   * could not be told.
+   */
   recheck(user: RevokedUser): Promise<number> {
     const { userId } = user
     return this.#survey(userId, this.#readList(userId), (holder) => holder.recheckSockets(user))
@@ -106,6 +112,7 @@ export class SocketIndex {
 
     this.#surveys.delete(survey)
 
+    // An object is dropped only if it has said that it has no socket, and has gained none since.
     const unused = objects.filter(
       (object, index) => answers[index] === false && !isAmong(survey.added, object),
     )

@@ -16,6 +16,7 @@
 
 import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
+import { IN_NEXT_ENTRY, type WaitingEdit } from './waiting-edit.ts'
 
 /** A writer's edits within this period are batched into one entry. */
 const APPEND_PERIOD_MS = 5_000
@@ -29,30 +30,27 @@ const LEADER_JITTER_MS = 4_000
 const CARRIED_BYTES_PER_DAY = 4 * MIB
 
 /**
- * A writer appends again whatever a false checkpoint has left out, which can be the whole document.
- * After this much in a day, further false checkpoints make it wait for their author's removal.
+ * A checkpoint is a snapshot that replaces the log. A writer *repairs* a false one by appending
+ * whatever it has left out, which can be the whole document. After this much in a day, further
+ * false checkpoints make the writer wait for their author's removal.
  */
 const REPAIRED_BYTES_PER_DAY = 4 * MIB
-
-/** An edit that is not in the log yet. */
-export interface WaitingEdit {
-  readonly update: Uint8Array
-  /** When the edit was sent or received live. It is 0 if no leader can be expected to have it. */
-  readonly sharedAtMs: number
-  /** When to adopt another writer's edit. It is 0 for the edits that our next entry contains. */
-  dueAtMs: number
-}
 
 export class AppendSchedule {
   /** The number of other clients that are connected to the document. */
   others = 0
   readonly #edits: ReadonlyMap<string, WaitingEdit>
   readonly #jitter: number
+  /** How much of the daily allowances has been used. */
   #today = newDay(0)
   #isLeader = false
+  /** Until this time, the newest entry counts as a sign that others are writing. */
   #busyUntilMs = 0
+  /** No entry is due before this time, because of our last append. */
   #pausedUntilMs = 0
+  /** No entry is due before this time, because today's allowance for repairs is used up. */
   #repairAtMs = 0
+  /** The number of key rotations that we have seen. */
   #epoch = 0
 
   /** `jitter` is a random number from 0 to 1, which keeps writers from acting at the same time. */
@@ -61,13 +59,16 @@ export class AppendSchedule {
     this.#jitter = jitter
   }
 
-  /** Returns when the next entry is due, or `NEVER`. */
+  /**
+   * Returns when the next entry is due, or `NEVER`. With `needsOwnEntry`, our edits do not wait for
+   * a leader to carry them.
+   */
   nextAppendAtMs(nowMs: number, { needsOwnEntry }: { needsOwnEntry: boolean }): number {
     let oldestOwnAtMs = NEVER
     let adoptAtMs = NEVER
 
     for (const { dueAtMs, sharedAtMs } of this.#edits.values()) {
-      if (dueAtMs === 0) {
+      if (dueAtMs === IN_NEXT_ENTRY) {
         oldestOwnAtMs = Math.min(oldestOwnAtMs, sharedAtMs)
       } else {
         adoptAtMs = Math.min(adoptAtMs, dueAtMs)
@@ -76,6 +77,9 @@ export class AppendSchedule {
 
     const areOthersWriting = adoptAtMs !== NEVER || nowMs < this.#busyUntilMs
     const isFollower = this.#isCrowded && areOthersWriting && !this.#isLeader && !needsOwnEntry
+
+    // A follower gives the leader time to carry its edits. One that may carry nothing more today
+    // waits longest, so that another writer becomes the next leader.
     const jitter = this.#mayCarry ? this.#jitter : 1
     const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
 
@@ -85,12 +89,13 @@ export class AppendSchedule {
 
   /** Marks the edits of other writers that belong in the entry that is about to be appended. */
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
-    const hasOwnEdits = [...this.#edits.values()].some(({ dueAtMs }) => dueAtMs === 0)
+    const hasOwnEdits = [...this.#edits.values()].some(({ dueAtMs }) => dueAtMs === IN_NEXT_ENTRY)
     if (this.#isCrowded && this.#mayCarry && hasOwnEdits) {
       this.#today.carriedBytes += this.adopt(NEVER)
       return
     }
 
+    // Otherwise the entry has only the edits whose authors are overdue, or all if it is urgent.
     const bytes = this.adopt(isUrgent ? NEVER : nowMs)
     if (bytes > 0) {
       this.#today.adoptedBytes += bytes
@@ -154,7 +159,7 @@ export class AppendSchedule {
 
     let bytes = this.#today.adoptedBytes + update.length
     for (const edit of this.#edits.values()) {
-      if (edit.dueAtMs > 0) {
+      if (edit.dueAtMs !== IN_NEXT_ENTRY) {
         bytes += edit.update.length
       }
     }
@@ -179,8 +184,8 @@ export class AppendSchedule {
   adopt(dueByMs: number): number {
     let bytes = 0
     for (const edit of this.#edits.values()) {
-      if (edit.dueAtMs > 0 && edit.dueAtMs <= dueByMs) {
-        edit.dueAtMs = 0
+      if (edit.dueAtMs !== IN_NEXT_ENTRY && edit.dueAtMs <= dueByMs) {
+        edit.dueAtMs = IN_NEXT_ENTRY
         bytes += edit.update.length
       }
     }

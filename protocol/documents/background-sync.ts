@@ -4,6 +4,8 @@
 // a reason to sync. The first round of a page, and one round an hour, also *refreshes* a fixed
 // number of documents, in case other members have changed them. The cost of an idle page therefore
 // does not depend on how many documents the user has.
+//
+// The *catalogue* is the private document that lists all of a user's documents.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
@@ -57,8 +59,11 @@ export function planRound(
   const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
 
   // The backlog has the documents that this device lacks, or that the edge may soon delete.
-  const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) =>
-    checkedAtMs === undefined || (checkedAtMs < openedAtMs && openedAtMs <= dateMs)
+  const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) => {
+    const wasOpenedSinceCheck = checkedAtMs !== undefined && checkedAtMs < openedAtMs
+    const isDatePlausible = openedAtMs <= dateMs
+    return checkedAtMs === undefined || (wasOpenedSinceCheck && isDatePlausible)
+  }
   const { recent, frequent, rest } = splitIntoPhases(documents, dateMs)
   const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rest]
   const backlog = [...wanted.filter(isOutdated), ...expiring]
@@ -96,12 +101,20 @@ function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
   return { recent, frequent, rest: older.slice(frequent.length) }
 }
 
-/** After `refused`, no round starts until the application uses documents again. */
+/**
+ * `backlog` means that more documents are left for the next round. After `refused`, no round starts
+ * until the application uses documents again.
+ */
 export type RoundOutcome = 'done' | 'backlog' | 'failed' | 'refused'
 
 export type BackgroundInput =
   | { readonly kind: 'wake' }
-  | { readonly kind: 'used' | 'catalogueChanged' | 'closedWithUnsentEdits' | 'online' }
+  /** The application has opened or listed documents. */
+  | { readonly kind: 'used' }
+  /** This device has changed the catalogue, or has closed a document with edits left to upload. */
+  | { readonly kind: 'catalogueChanged' | 'closedWithUnsentEdits' }
+  /** The edge is reachable again after a failure. */
+  | { readonly kind: 'online' }
   | { readonly kind: 'roundEnded'; readonly outcome: RoundOutcome }
 
 export interface StartRound {
@@ -112,7 +125,9 @@ export interface StartRound {
 export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> {
   #state: 'stopped' | 'waiting' | 'syncing' | 'refreshing' = 'stopped'
   #roundAtMs = NEVER
+  /** The first round from this time on is a refresh. */
   #refreshAtMs = 0
+  /** How many rounds in a row have failed. */
   #failures = 0
 
   get wakeAtMs(): number | undefined {
@@ -183,6 +198,7 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
     this.#startBy(outcome === 'backlog' ? nowMs + BATCH.pauseMs : this.#refreshAtMs)
   }
 
+  /** Brings the next round forward to this time, unless it is due earlier. */
   #startBy(atMs: number): void {
     this.#roundAtMs = Math.min(this.#roundAtMs, atMs)
   }

@@ -1,5 +1,6 @@
 // Decides when a document's log is compacted, and which replaced logs the edge keeps as backups.
 //
+// A *checkpoint* is an encrypted snapshot of the content, and the *tail* is the entries after it.
 // Any writer can replace the log with a checkpoint, and the edge cannot tell whether that is true
 // to the log. Even an admin's checkpoint may contain damage that the admin has not noticed yet. So
 // these rules ignore who signs checkpoints, and how many there are. They depend only on the edge's
@@ -60,6 +61,8 @@ export function afterCheckpoint<Log>(
     return { logs: [...logs, replaced] }
   }
 
+  // Both backups stay until an admin has had a whole window to notice damage. A writer therefore
+  // cannot push the last good log out by making more checkpoints.
   const hasWindowEnded = visitedAtMs !== undefined && nowMs >= visitedAtMs + RESTORE_WINDOW_MS
   return hasWindowEnded ? { logs: [...logs.slice(1), replaced] } : backups
 }

@@ -1,4 +1,9 @@
-// The layout of the signed entries that make up a document's roster and log. README.md in this folder describes each field.
+// The layout of the signed entries that make up a document's roster and log. README.md in this
+// folder describes each field.
+//
+// The *roster* lists the members, with a numbered *slot* for each. The *log* holds the encrypted
+// edits, and a *checkpoint* is a snapshot that replaces its beginning. An *epoch* lasts from one
+// rotation of the keys to the next.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -47,10 +52,13 @@ const LENGTH_FIELDS_BYTES = 4
 /** The kinds of entries that one admin can cover with a single signature. */
 const RUN_KINDS: readonly EntryKind[] = ['invite', 'add', 'remove', 'group']
 
+// ---- entries ------------------------------------------------------------------------------------
+
 const CONTENT = t.prefixed(
   FORMAT,
   t.record({
     kind: t.oneOf(...KINDS),
+    /** The version of the application's data model. */
     schema: t.u16,
     /** How many roster entries the signer had seen. */
     version: t.u16,
@@ -67,6 +75,7 @@ const CONTENT = t.prefixed(
 export type EntryFields = t.Infer<typeof CONTENT>
 
 export interface LogEntry extends EntryFields {
+  /** The encoded `EntryFields`. */
   readonly content: Uint8Array
   /** Empty if the signature of a later entry in the same page covers this entry. */
   readonly signature: Uint8Array
@@ -75,6 +84,7 @@ export interface LogEntry extends EntryFields {
    * once a removal has replaced the keys.
    */
   readonly envelopes: readonly Uint8Array[]
+  /** The hash of the document's id and `content`. This is what the signature covers. */
   readonly hash: Uint8Array
 }
 
@@ -135,6 +145,8 @@ export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
  */
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const signed = t.decode(SIGNED, bytes)
+
+  // The first two bytes tell an entry of a newer version from a malformed one.
   const [format = FORMAT, kind = 0] = signed.content
   if (format !== FORMAT || kind >= KINDS.length) {
     throw new WireError('unknown-type')
@@ -147,6 +159,8 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
 
   return { ...t.decode(CONTENT, content), envelopes: signed.envelopes, content, signature }
 }
+
+// ---- the bodies of entries ----------------------------------------------------------------------
 
 const hash = t.bytes(SIZES.hash)
 

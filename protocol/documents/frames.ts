@@ -1,5 +1,9 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload.
+//
+// The *roster* is the signed list of members, and its *version* is its number of entries. A *seq*
+// numbers an entry of the log of edits. A *checkpoint* is a snapshot that replaces the log's
+// beginning. A *blob* is content that is too large for an entry, and travels in parts.
 
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -88,6 +92,8 @@ export function documentFrame(
 
 export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
 
+// ---- presence -----------------------------------------------------------------------------------
+
 /** Who is behind a socket: the peer and tab that it has proved, and the user in its token. */
 export interface Sender {
   readonly id: string
@@ -116,6 +122,8 @@ export const RELAYED_PRESENCE = t.record({
   sealed: t.rest,
 })
 
+// ---- reading the log ----------------------------------------------------------------------------
+
 const hash = t.bytes(SIZES.hash)
 
 /**
@@ -135,11 +143,12 @@ export const ENTRY_LIST = t.list(ENTRY, { count: t.u16 })
 
 const PAGE = t.extensible(
   t.record({
+    /** The bits of `PAGE_FLAGS`. */
     flags: t.u8,
     /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
     version: t.u16,
     rosterHash: hash,
-    /** The `completeVersion` of the edge's roster. */
+    /** The version up to which the edge's roster has every member's encrypted keys. */
     completeVersion: t.u16,
     /** The sequence number that precedes the first of `entries`. */
     after: t.u32,

@@ -1,4 +1,7 @@
 // Limits of shared documents, at the edge and in the client.
+//
+// The *log* holds a document's encrypted edits, and a *checkpoint* is a snapshot that replaces its
+// beginning. The *roster* is the signed list of members. A *live* frame is relayed but not stored.
 
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'

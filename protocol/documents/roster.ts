@@ -3,6 +3,9 @@
 // The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds
 // a slot, and every removal starts a new epoch with new keys. The edge and the client both use this
 // class, so they reach the same decisions. It does not check signatures; crypto/signatures.ts does.
+//
+// The roster's *version* is its number of entries. An *envelope* holds an epoch's keys, encrypted
+// for one slot. A *group* is a slot that all users with one role in a room share.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
@@ -91,16 +94,20 @@ interface Epoch {
 
 /** The effect of a valid roster entry. */
 export interface RosterChange {
+  /** The slot that the entry adds. */
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
+  /** The slots that the entry ends. */
   readonly ended?: readonly RosterSlot[]
   /**
    * For `create`, the salt of the document's id. For `add`, `join` and `replace`, the new member's
    * signature, which `add` may omit.
    */
   readonly proof?: Uint8Array
+  /** Set if the entry starts a new epoch. */
   readonly rotation?: {
     readonly previousKey: Uint8Array
     readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
+    /** The hashes of the removed members' edits that stay valid. */
     readonly retained: readonly Uint8Array[]
   }
 }
@@ -113,7 +120,9 @@ export class DocumentRoster {
   readonly slots: RosterSlot[] = []
   readonly epochs: Epoch[] = [{ since: 0 }]
   /** The hashes of removed members' entries that an admin has declared still valid. */
-  readonly #retained = new Set<string>()
+  readonly #retainedHashes = new Set<string>()
+
+  // ---- the current state ------------------------------------------------------------------------
 
   get version(): number {
     return this.entries.length
@@ -173,6 +182,8 @@ export class DocumentRoster {
     return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
+  // ---- envelopes --------------------------------------------------------------------------------
+
   /**
    * The version up to which no envelope of the current epoch is missing. An entry is valid without
    * its envelopes, so whoever passes it on can leave them out. Devices and the edge compare this
@@ -199,6 +210,9 @@ export class DocumentRoster {
     return entry
   }
 
+  // ---- looking up versions and slots ------------------------------------------------------------
+
+  /** Returns the hash of the entry that created this version. */
   hashAt(version: number): Uint8Array {
     return this.entries[version - 1]?.hash ?? ZERO_HASH
   }
@@ -262,7 +276,7 @@ export class DocumentRoster {
    * valid. This check stops a removed member from backdating entries, even with help from the edge.
    */
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
-    return this.isRotatedOut(signer) && !this.#retained.has(toBase64url(hash))
+    return this.isRotatedOut(signer) && !this.#retainedHashes.has(toBase64url(hash))
   }
 
   /** True if a removal has already decided which of this slot's entries stay valid. */
@@ -270,6 +284,8 @@ export class DocumentRoster {
     const until = this.slots[slot]?.until ?? Number.POSITIVE_INFINITY
     return until <= this.epochSince
   }
+
+  // ---- changing the roster ----------------------------------------------------------------------
 
   /**
    * Returns the change that the entry would make, or undefined if the entry cannot validly be
@@ -334,7 +350,7 @@ export class DocumentRoster {
     }
 
     for (const hash of rotation.retained) {
-      this.#retained.add(toBase64url(hash))
+      this.#retainedHashes.add(toBase64url(hash))
     }
 
     const obsolete = this.entries.filter((other) => other !== entry && other.envelopes.length > 0)
@@ -347,6 +363,8 @@ export class DocumentRoster {
    */
   rewind(version: number): boolean {
     let length = Math.max(version, 1, this.epochSince)
+
+    // An unsigned entry is proved by a later one, so we keep everything up to that signature.
     while (this.entries[length - 1]?.signature.length === 0) {
       length++
     }
@@ -355,6 +373,7 @@ export class DocumentRoster {
       return false
     }
 
+    // Drop the slots that the discarded entries added, and reopen those that they ended.
     this.entries.length = length
     this.slots.length = this.slots.findLastIndex(({ since }) => since <= length) + 1
 
@@ -367,6 +386,12 @@ export class DocumentRoster {
     return true
   }
 
+  // ---- the rules for each kind of entry ---------------------------------------------------------
+
+  /**
+   * Parses an entry's body. Like the methods below, it returns undefined if the signer may not make
+   * this change.
+   */
   #read(entry: EntryFields, from: Reader): RosterChange | undefined {
     const { kind } = entry
     if (this.version === 0) {
@@ -378,26 +403,30 @@ export class DocumentRoster {
       return undefined
     }
 
+    // Apart from changes of key, a deleted document accepts only an admin's `undelete`.
     if (this.isDeleted && !isChangeOfKey(kind)) {
       const isAdmin = signer.role === 'admin' && signer.invitation === undefined
       return kind === 'undelete' && isAdmin ? {} : undefined
     }
 
+    // An invitation can do nothing but let its holder join.
     if (signer.invitation !== undefined) {
       return kind === 'join' ? this.#join(signer, from) : undefined
     }
 
     // The roster of a password-protected document never changes, because all its users share a
     // single slot.
-    if (signer.number === 0 && signer.role !== 'admin') {
+    const isPasswordSlot = signer.number === 0 && signer.role !== 'admin'
+    if (isPasswordSlot) {
       return undefined
     }
 
-    // Otherwise any one of a group's users could lock out the others.
+    // A group signs nothing, or any one of its users could lock out the others.
     if (signer.isGroup) {
       return undefined
     }
 
+    // A room's document has no individual members (see `#group`).
     if (this.hasGroups && (kind === 'invite' || kind === 'add')) {
       return undefined
     }
@@ -412,10 +441,10 @@ export class DocumentRoster {
       return this.#replace(signer, from)
     }
 
-    return signer.role === 'admin' ? this.#readAdminEntry(kind, signer, from) : undefined
+    return signer.role === 'admin' ? this.#checkAdminEntry(kind, signer, from) : undefined
   }
 
-  #readAdminEntry(kind: EntryKind, signer: RosterSlot, from: Reader): RosterChange | undefined {
+  #checkAdminEntry(kind: EntryKind, signer: RosterSlot, from: Reader): RosterChange | undefined {
     switch (kind) {
       case 'delete':
         return this.deletions < DELETIONS_MAX ? {} : undefined
@@ -437,11 +466,11 @@ export class DocumentRoster {
     return { added, proof: from.bytes(SIZES.hash) }
   }
 
-  #invite({ number: by }: RosterSlot, from: Reader): RosterChange | undefined {
+  #invite(signer: RosterSlot, from: Reader): RosterChange | undefined {
     const added = {
       role: readRole(from),
       ...readMemberRecord(from),
-      invitation: { by, atSeconds: from.u32() },
+      invitation: { by: signer.number, atSeconds: from.u32() },
       envelope: this.#readEnvelopeLocation(from),
     }
 
@@ -458,7 +487,9 @@ export class DocumentRoster {
     }
 
     const before = this.find(added.id)
-    if (before === signer || before?.invitation || this.slots.length >= SLOTS_MAX) {
+    const changesOwnRole = before === signer
+    const isInvitation = before?.invitation !== undefined
+    if (changesOwnRole || isInvitation || this.slots.length >= SLOTS_MAX) {
       return undefined
     }
 
@@ -532,6 +563,7 @@ export class DocumentRoster {
     return { added, ended: [signer], proof: from.bytes(SIZES.signature) }
   }
 
+  /** Ends some slots and starts a new epoch. It may end none, if `needsNewKeys` is true. */
   #remove(signer: RosterSlot, from: Reader): RosterChange | undefined {
     const numbers = Array.from({ length: from.u16() }, () => from.u16())
     const ended = this.active.filter(({ number }) => numbers.includes(number))

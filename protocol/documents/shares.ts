@@ -2,7 +2,8 @@
 // document's roster already has one for that user, so a share never expires and is useless to
 // anyone else.
 //
-// The edge stores a share beside the recipient's catalogue, and sends it on the catalogue's socket.
+// The recipient's *catalogue* is the private document that lists all of its other documents.
+// The edge stores a share beside that catalogue, and sends it on the catalogue's socket.
 // The recipient deletes the share once the catalogue lists the document, so the limits below apply
 // only to documents that have never been opened.
 

@@ -1,5 +1,8 @@
 // The jobs that the backend's Durable Object does with its client. Both a job and its outcome are
 // encoded as CBOR, so the Worker passes them on without looking inside.
+//
+// The *backend* is the member that acts for the application's server. It is the admin of every
+// room's document, and hands out that document's keys.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'
@@ -11,13 +14,15 @@ import type { AccessEnd } from './key-holders.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
+  /** Returns those of the users who are not in the user directory. */
   findUnknownUsers(input: { readonly userIds: readonly string[] }): string[]
   /** Only for a server in the edge's own Worker, because `secret` is the user's identity secret. */
   enrolUsers(input: {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
   }): undefined
+  /** Returns the decrypted updates of a room's document, which the caller applies. */
   readDocument(input: DocumentAt): DocumentLog
-  /** Offers the checkpoint that `readDocument` has asked for. The edge may no longer want it. */
+  /** Offers the snapshot that `readDocument` has asked for. The edge may no longer want it. */
   compactDocument(input: {
     readonly room: string
     readonly request: CheckpointRequest
@@ -26,13 +31,18 @@ export interface Jobs {
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
-  /** Unless `isPaid` is true, it may resolve to what the user has to pay for first. */
+  /**
+   * Returns the key of a room's document. Unless `isPaid` is true, it may instead name what the
+   * user's storage budget must be charged for first: creating the document, or a rotation.
+   */
   grantRoomKey(input: RoomKeyGrant): RoomKey | { readonly due: 'room' | 'rotation' }
   /** Rotates the keys that the user has been given. Repeat it until it is done. */
   revokeRoomKeys(input: { readonly userId: string; readonly end: AccessEnd }): {
     readonly isDone: boolean
   }
+  /** Has one room's key rotated, because the user has been refused access to that room. */
   withdrawRoomKey(input: { readonly userId: string; readonly room: string }): void
+  /** Finishes the rotations that were postponed or interrupted. */
   rotateRoomKeys(input: Record<string, never>): void
   /** Both of these resolve to the message's id. */
   sendToUser(input: Message & { readonly userId: string }): string
@@ -49,6 +59,7 @@ interface RoomKeyGrant extends RoomKeyRequest {
   readonly room: string
   readonly userId: string | undefined
   readonly role: RoomKey['role']
+  /** True if the Worker has charged the user for what an earlier answer named as `due`. */
   readonly isPaid: boolean
 }
 
@@ -78,6 +89,7 @@ export const LOG_BYTES_MAX = 31 * MIB
 /** Errors are sent as values, because a call to a Durable Object keeps only their message. */
 type Outcome =
   | { readonly kind: 'done'; readonly result: unknown }
+  /** The caller has passed a wrong argument, and gets a TypeError. */
   | { readonly kind: 'misused'; readonly message: string }
   | {
       readonly kind: 'failed'

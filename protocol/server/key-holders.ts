@@ -5,6 +5,9 @@
 // many. Each user has a token bucket for that in each room. A revocation never waits for it, and
 // a user who has emptied it waits for the next key instead. Across rooms, the limit is the user's
 // daily budget, which pays for the rotation when the user asks for the next key.
+//
+// A *generation* names the keys between two rotations. A *narrowing* is a new token that allows
+// less than the user's key does. The bucket is stored as the time at which it is full again.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
@@ -32,16 +35,19 @@ export interface KeyHolder extends RoomKeyName {
   readonly isRecovering: boolean
 }
 
-/** Only `logins-ended` is certain to shut a thief out. */
+/** Why a user's tokens were revoked. Only `logins-ended` is certain to shut a thief out. */
 export type AccessEnd = 'signed-out' | 'device-removed' | 'logins-ended'
 
-/**
- * Besides an end of access, this is what a new token of the user still allows. With `also-reads`,
- * the client says that it was a reader before, so another device of the user may still write.
- */
-export type AccessChange = AccessEnd | 'none' | 'also-reads' | GroupRole
+export type AccessChange =
+  | AccessEnd
+  /** The user's new token allows this role in the room. */
+  | GroupRole
+  /** It does not allow the room at all. */
+  | 'none'
+  /** It allows reading, and the client says that it was a reader before. */
+  | 'also-reads'
 
-/** Returns the same object if nothing changes. */
+/** Returns the user's record once it has been given a key: the same object if nothing changes. */
 export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): KeyHolder {
   const { generation, role } = key
   if (before?.generation !== generation) {
@@ -86,13 +92,14 @@ export function afterChange(
   generation: string | undefined,
   nowMs: number,
 ): ChangeOutcome {
-  const hasDebt = before.paidUntilMs > nowMs
-  const isRecovering = hasDebt && (before.isRecovering || change === 'logins-ended')
+  const isBucketRefilling = before.paidUntilMs > nowMs
+  const isRecovering = isBucketRefilling && (before.isRecovering || change === 'logins-ended')
   const holder = isRecovering === before.isRecovering ? before : { ...before, isRecovering }
 
   const newRole = change === 'also-reads' ? 'read' : change
   const isStillAllowed = newRole === 'write' || newRole === holder.role
-  if (holder.generation !== generation || isStillAllowed) {
+  const hasCurrentKey = holder.generation === generation
+  if (!hasCurrentKey || isStillAllowed) {
     return { holder }
   }
 
@@ -106,6 +113,8 @@ export function afterChange(
   }
 
   const isRevocation = change === 'device-removed' || change === 'logins-ended'
+
+  // The user's bucket has already paid for this rotation. A revocation only brings it forward.
   if (holder.caused === 'rotation') {
     return isRevocation ? { holder, rotateAtMs: nowMs } : { holder }
   }

@@ -1,5 +1,7 @@
 // The interface between the backend's Durable Object and the client that runs in it. The two are
 // compiled with different global types, so they know each other only through this file.
+//
+// The *backend* is the member of a network that acts for the application's server.
 
 /** What the Durable Object provides. */
 export interface MemberHost {
@@ -40,6 +42,7 @@ export interface StoredEntry {
 
 /** Returns the value that is stored under one key. */
 export function readValue(store: MemberStore, key: string): Uint8Array | undefined {
+  // The key itself, if it exists, is the first entry of this range.
   const [first] = store.read(key, `${key} `, 1)
   return first?.key === key ? first.bytes : undefined
 }

@@ -1,4 +1,7 @@
 // Decides when the backend's object has to wake up, although nobody calls it.
+//
+// The *backend* sends mail for the application's server. It opens its client only while it has
+// work, so an alarm must reopen the client for as long as messages wait in its outbox.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 
@@ -6,6 +9,7 @@ const FIRST_RETRY_MS = 15_000
 
 /** When the client has to be opened for the sake of its outbox. */
 export interface MailSchedule {
+  /** Undefined if no mail is waiting. */
   readonly wakeAtMs: number | undefined
   /** How many wake-ups have been due since the outbox was last empty. */
   readonly attempts: number
@@ -23,9 +27,14 @@ export function retryDelayMs(attempts: number): number {
   return Math.min(HOUR_MS, FIRST_RETRY_MS * 2 ** attempts)
 }
 
-/** An open client may store a message at any moment, and the object may be stopped just after. */
+/**
+ * Makes sure that a wake-up is scheduled while the client is open. It may store a message at any
+ * moment, and the object may be stopped just after.
+ */
 export function scheduleWhileOpen(schedule: MailSchedule, nowMs: number): MailSchedule {
   const dueAtMs = schedule.wakeAtMs ?? Infinity
+
+  // A wake-up that is already due counts as an attempt, so the next one comes later.
   if (dueAtMs <= nowMs) {
     const attempts = schedule.attempts + 1
     return { wakeAtMs: nowMs + retryDelayMs(attempts), attempts }

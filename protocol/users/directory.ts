@@ -3,6 +3,9 @@
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a
 // replaced identity never comes back.
+//
+// A *closed* edge admits only callers with a token. An *entry* is a user's record. To *enrol* is to
+// create that entry or, with another identity, to replace the identity in it.
 
 import type { Access } from '../core/access/access.ts'
 import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
@@ -26,8 +29,9 @@ export const TOKEN_FRESH_MS = 300_000
  */
 export const ENTRY_CACHE_MS = 10_000
 /**
- * For this long after a replacement, all of the user's writes may draw on its reserve, because the
- * new identity needs a mailbox, prekeys and a list of documents.
+ * For this long after a replacement, all of the user's writes may draw on the part of its storage
+ * budget that is reserved for recovery. The new identity needs a mailbox, prekeys and a list of
+ * documents.
  */
 export const SETTLING_MS = 600_000
 /**
@@ -47,6 +51,8 @@ export const PREVIOUS_IDS_MAX = 32
 export function entryCost(bytes: number) {
   return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
 }
+
+// ---- entries and tokens -------------------------------------------------------------------------
 
 /** What every user of the network may know about a user. */
 export interface UserRecord {
@@ -118,17 +124,23 @@ export function mayReplaceIdentity(access: Access): boolean {
 }
 
 /**
- * Says which lookups a token needs. Mail and documents name users and show the users of peers. A
- * room needs only the first kind, for the members of an agreement. A guest without mail needs
- * neither.
+ * Says whether a token may look up a user's identity (`byUser`), and a peer's user (`byPeer`). Mail
+ * and documents need both. A room needs only the first, for the members of an agreement.
  */
 export function allowedLookups({ userId, rights = ['join', 'mail'], rooms, documents }: Access) {
   const isMember = userId !== undefined && rights.includes('join')
-  const byPeer = rights.includes('mail') || (isMember && documents?.length !== 0)
-  const byUser = byPeer || (isMember && rooms?.length !== 0)
+
+  // A token without a list allows everything, so only an empty list allows nothing.
+  const mayOpenDocuments = isMember && documents?.length !== 0
+  const mayJoinRooms = isMember && rooms?.length !== 0
+
+  const byPeer = rights.includes('mail') || mayOpenDocuments
+  const byUser = byPeer || mayJoinRooms
 
   return { byPeer, byUser }
 }
+
+// ---- enrolment ----------------------------------------------------------------------------------
 
 export interface EnrolRequest {
   /** The identity's `PUBLISHED_KEYS` in base64url. */
@@ -153,6 +165,10 @@ export interface Applicant {
 
 export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-stale' | 'not-allowed'
 
+export function isEnrolRefusal(outcome: UserEntry | EnrolRefusal): outcome is EnrolRefusal {
+  return typeof outcome === 'string'
+}
+
 /**
  * One shard of the directory. It holds the entries of some users, and the reverse entries of some
  * identities.
@@ -166,6 +182,7 @@ export interface DirectoryService extends LoginService {
   claimant(id: PeerId): string | undefined
   /** Records the claim unless there is one already. Returns the user whose claim stands. */
   claim(id: PeerId, userId: string, keys?: string): string
+  /** Returns the identity's `PUBLISHED_KEYS` in base64url. */
   keysOf(id: PeerId): string | undefined
   /** Returns true if this identity has enrolled with a token that names no user. */
   isGuest(id: PeerId): boolean
@@ -211,7 +228,8 @@ export function enrol(
     return 'identity-replaced'
   }
 
-  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) {
+  const wantsToReplace = (current: PeerId) => replaces === 'any' || replaces.includes(current)
+  if (entry !== undefined && !wantsToReplace(entry.id)) {
     return 'identity-conflict'
   }
 
@@ -237,6 +255,8 @@ export function enrol(
 
   return { userId, id, previousIds, note, ...times }
 }
+
+// ---- shards and safety numbers ------------------------------------------------------------------
 
 /** The number of shards in each network. Changing it would hide the existing entries. */
 const SHARDS = 64

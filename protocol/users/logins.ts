@@ -1,7 +1,8 @@
 // Decides which of a user's logins have ended, and which version of the identity secret a login may
 // have. Decision 13 explains the design.
 //
-// A login is a session of the application, and is identified by the time at which it began.
+// A login is a session of the application, and is identified by the time at which it began. A
+// *replacement* moves the user to the identity of a new version of the secret, as after a theft.
 //
 // Invariants
 // 1. A login that has ended never comes back.
@@ -44,6 +45,7 @@ export interface Logins {
   readonly replacement?: Replacement | undefined
 }
 
+/** A replacement that the login `loggedInAtMs` has begun. `version` is that of the new secret. */
 export interface Replacement {
   readonly loggedInAtMs: number
   readonly beganAtMs: number
@@ -63,6 +65,7 @@ export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
     return logins
   }
 
+  // Without its exception, this login may already count as ended, so we check again.
   if (loggedInAtMs === logins.sparedMs) {
     return endLogin({ ...logins, sparedMs: undefined }, loggedInAtMs)
   }
@@ -125,6 +128,8 @@ export function finishReplacement(logins: Logins, loggedInAtMs: number | undefin
 
 /** Returns the versions to which unfinished replacements may have moved documents. */
 export function abandonedVersions({ version, replacement }: Logins): number[] {
+  // Each attempt reserves the next version, so those between the current and the newest are the
+  // abandoned ones.
   const nextVersion = replacement?.version ?? version
   const count = Math.min(nextVersion - version - 1, ABANDONED_MAX)
   return Array.from({ length: Math.max(count, 0) }, (_, index) => version + 1 + index)
@@ -141,6 +146,10 @@ export interface Visit {
 
 /** `untracked` means that the visit cannot be decided without `loggedInAtMs`. */
 export type VisitRefusal = 'ended' | 'not-recent' | 'untracked'
+
+export function isVisitRefusal(outcome: Logins | VisitRefusal): outcome is VisitRefusal {
+  return typeof outcome === 'string'
+}
 
 /** Returns the user's logins after a visit, or the reason why the visit is refused. */
 export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal {
@@ -161,6 +170,8 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
   }
 
   const tracked = logins.isUntracked ? { ...logins, isUntracked: false } : logins
+
+  // A login that repeats its own replacement keeps the version that it has reserved.
   if (!wantsReplacement || isReplacing(tracked, loggedInAtMs, nowMs)) {
     return tracked
   }

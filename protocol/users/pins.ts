@@ -1,6 +1,9 @@
 // The keys that a device has pinned for users. Every feature that maps a user to a key, or a key to
 // a user, asks this table, and the directory's answers count only as far as the table takes them.
 //
+// A *pin* records the key first seen for a user. A user is *verified* once the application has
+// compared safety numbers. Here a key is named by its peer id.
+//
 // `observe` and `approve` only propose a pin, so that the host can store it before it calls `set`.
 //
 // Invariants
@@ -49,7 +52,8 @@ export class PinTable {
   /** The user of each key that is pinned or awaits approval. */
   readonly #owners = new Map<string, string>()
   /** For each unverified user, the value of `#writes` when it was last set. The oldest is first. */
-  readonly #unverified = new Map<string, number>()
+  readonly #unverifiedWrittenAt = new Map<string, number>()
+  /** Counts the writes of unverified pins, and so measures their age. */
   #writes = 0
 
   constructor(ownId: PeerId) {
@@ -98,7 +102,8 @@ export class PinTable {
       return isReportedReplaced ? pin.userId : undefined
     }
 
-    return [...this.#unverified.keys()].find((userId) => {
+    // No pin has this key now, so it can only be an earlier key of an unverified user.
+    return [...this.#unverifiedWrittenAt.keys()].find((userId) => {
       const former = this.get(userId)
       return former?.isVerified === false && former.previousIds.includes(id)
     })
@@ -111,7 +116,7 @@ export class PinTable {
 
   /** Returns the user's former keys, without any that turned out to be somebody else's. */
   formerKeysOf({ userId, previousIds }: UserRecord): PeerId[] {
-    return previousIds.filter((id) => !this.#isForeign(id, userId))
+    return previousIds.filter((id) => !this.#belongsToAnother(id, userId))
   }
 
   /**
@@ -121,7 +126,7 @@ export class PinTable {
    * Demanding the pinned key would gain nothing, since the edge can change that pin.
    */
   contradicts(userId: string, id: string): boolean {
-    if (this.#isForeign(id, userId)) {
+    if (this.#belongsToAnother(id, userId)) {
       return true
     }
 
@@ -135,7 +140,8 @@ export class PinTable {
 
   /** Returns the pin that follows from an answer of the directory, if any must be stored. */
   observe({ userId, id, previousIds }: UserRecord): Pin | undefined {
-    if (userId === this.#own?.userId || id === this.#ownId || this.#isForeign(id, userId)) {
+    const concernsOwnUser = userId === this.#own?.userId || id === this.#ownId
+    if (concernsOwnUser || this.#belongsToAnother(id, userId)) {
       return undefined
     }
 
@@ -146,15 +152,18 @@ export class PinTable {
     }
 
     if (pin.id === id) {
-      return this.#isAging(userId) ? pin : undefined
+      return this.#isHalfwayToEviction(userId) ? pin : undefined
     }
 
     // An edge that has missed a replacement must not lead us back to a key that may be stolen.
     const newest = newestRecord(pin)
-    if (newest.id === id || [...pin.previousIds, ...newest.previousIds].includes(id)) {
+    const isAlreadyReported = newest.id === id
+    const isReplacedKey = [...pin.previousIds, ...newest.previousIds].includes(id)
+    if (isAlreadyReported || isReplacedKey) {
       return undefined
     }
 
+    // A verified user keeps its key until the application approves the new one.
     return pin.isVerified ? { ...pin, change: record } : { ...record, isVerified: false }
   }
 
@@ -189,7 +198,7 @@ export class PinTable {
 
     if (!pin.isVerified) {
       this.#writes += 1
-      this.#unverified.set(userId, this.#writes)
+      this.#unverifiedWrittenAt.set(userId, this.#writes)
     }
 
     const evicted = this.#evictIfFull()
@@ -198,8 +207,8 @@ export class PinTable {
 
   /** Forgets the oldest unverified pin if there are too many, and returns its user. */
   #evictIfFull(): string | undefined {
-    const [oldest] = this.#unverified.keys()
-    if (oldest === undefined || this.#unverified.size <= UNVERIFIED_PINS_MAX) {
+    const [oldest] = this.#unverifiedWrittenAt.keys()
+    if (oldest === undefined || this.#unverifiedWrittenAt.size <= UNVERIFIED_PINS_MAX) {
       return undefined
     }
 
@@ -215,21 +224,22 @@ export class PinTable {
     }
 
     this.#pins.delete(userId)
-    this.#unverified.delete(userId)
+    this.#unverifiedWrittenAt.delete(userId)
   }
 
-  #isForeign(id: string, userId: string): boolean {
+  #belongsToAnother(id: string, userId: string): boolean {
     const owner = this.withKey(id)?.userId
     return owner !== undefined && owner !== userId
   }
 
   /** A pin that is in use is stored again halfway to its eviction, instead of at every use. */
-  #isAging(userId: string): boolean {
-    const writtenAt = this.#unverified.get(userId) ?? this.#writes
+  #isHalfwayToEviction(userId: string): boolean {
+    const writtenAt = this.#unverifiedWrittenAt.get(userId) ?? this.#writes
     return this.#writes - writtenAt >= UNVERIFIED_PINS_MAX / 2
   }
 }
 
+/** Returns the change to report, unless the newest key is one that the earlier pin already had. */
 function keyChangeBetween(before: Pin, after: Pin): KeyChange | undefined {
   const previousId = newestRecord(before).id
   const { userId, id } = newestRecord(after)

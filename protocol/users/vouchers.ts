@@ -24,7 +24,10 @@ export const VOUCHER_SETTINGS = {
   ),
 }
 
-/** A voucher that has been issued, with the accounts that it counts against. */
+/**
+ * A voucher that has been issued: the day since 1970, and the accounts that it counts against.
+ * Those are the sponsor's identity, and its address or user.
+ */
 export type IssuedVoucher = { readonly day: number; readonly accounts: readonly string[] }
 
 /**

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import type { Replica } from '../../client/documents/replica.ts'
-import type { LogClient } from '../../durable-objects/documents/log-server.ts'
+import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'

@@ -2,10 +2,10 @@
 
 import { expect } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+import type { DocumentAccess } from '../../client/documents/access-types.ts'
 import { urlAccess } from '../../client/documents/document-access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
-import type { DocumentAccess } from '../../client/documents/membership.ts'
 import type { Waypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

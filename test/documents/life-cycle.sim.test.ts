@@ -21,7 +21,7 @@ const syncClosed = (tab: Tab) =>
 /** Any device of a user can write this to the user's catalogue, without being an admin. */
 function claimDeletion(tab: Tab, { url }: DocumentCopy) {
   const claim = { isRemoved: true, isDeleted: true }
-  return tab.run((waypost) => internals(waypost).note(parseUrl(url) as DocumentUrl, claim))
+  return tab.run((waypost) => internals(waypost).notes.add(parseUrl(url) as DocumentUrl, claim))
 }
 
 async function storedKeys(tab: Tab, { document }: DocumentCopy) {

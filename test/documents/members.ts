@@ -2,8 +2,9 @@
 // entries to each other without an edge.
 
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
+import type { DocumentAccess } from '../../client/documents/access-types.ts'
 import { DeviceLog } from '../../client/documents/device-log.ts'
-import { type DocumentAccess, Membership } from '../../client/documents/membership.ts'
+import { Membership } from '../../client/documents/membership.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
-import type { LogClient } from '../../durable-objects/documents/log-server.ts'
+import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { quotaError } from '../../protocol/core/edge/budget/quota.ts'

@@ -1,6 +1,9 @@
 // Routes for the attachments of a document. Every request needs a token that may open the
 // document. Uploading and deleting also need the access key of a current writer, while for a
 // download the reference is enough, so that it also works in a message.
+//
+// The document's object *adopts* a finished upload, which then lives as long as the document. A
+// *detached* attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
@@ -39,7 +42,7 @@ const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
 export function attachmentRoutes(document: DocumentAddressing): Routes {
   const { logObjectName, getLog } = document
-  const { put, get, delete: remove } = ATTACHMENT_ROUTES
+  const { put, get } = ATTACHMENT_ROUTES
 
   const requestedAttachment = (c: EdgeContext) =>
     getAttachment(c.env, logObjectName(c), attachmentId(c))
@@ -88,16 +91,16 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       },
     },
     'PUT /v1/documents/:id/attachments/:attachment': {
-      ...remove,
-      ...inDocument(remove),
+      ...ATTACHMENT_ROUTES.delete,
+      ...inDocument(ATTACHMENT_ROUTES.delete),
       summary: 'Restore a detached attachment, as a writer',
       headers,
       errors: { 403: ['not-allowed'], 404: ['not-found'] },
       handler: (c) => restore(c, getLog(c)),
     },
     'DELETE /v1/documents/:id/attachments/:attachment': {
-      ...remove,
-      ...inDocument(remove),
+      ...ATTACHMENT_ROUTES.delete,
+      ...inDocument(ATTACHMENT_ROUTES.delete),
       summary: "Detach a document's attachment, as a writer, which erases it after a week",
       headers,
       errors: { 403: ['not-allowed'] },
@@ -133,6 +136,7 @@ function attachmentId(c: EdgeContext): string {
   return c.req.param('attachment') ?? ''
 }
 
+/** Both the caller's token and its role in the document must allow writing. */
 async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
   const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
   const accessKey = fromBase64url(c.req.header(ACCESS_KEY_HEADER) ?? '') ?? NO_BYTES

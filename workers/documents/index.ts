@@ -1,5 +1,8 @@
 // Routes for shared documents: opening the socket to a document's log, and telling a user about a
 // document that they have been added to (protocol/documents/shares.ts).
+//
+// A user's *catalogue* is the private document that lists all the others. Its object also stores
+// the *shares*, which announce the documents that the user has not opened yet.
 
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
@@ -28,7 +31,7 @@ import { type AttachmentOwner, attachmentRoutes } from './attachments.ts'
 interface LogStub extends RoomStub, AttachmentOwner {
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>
-  deleteShares(document: string, sender: string | true): Promise<void>
+  deleteShares(document: string, sender?: string): Promise<void>
 }
 
 interface Bindings extends Env {
@@ -105,7 +108,10 @@ export function requestedRoom(c: EdgeContext): string | undefined {
   return room === undefined || isReservedName(room) ? undefined : room
 }
 
-/** Tells the features that the caller has been refused a room's document, without waiting. */
+/**
+ * Tells the features that the caller has been refused a room's document, without waiting. A refusal
+ * in a network that the token is not for says nothing about the user's access.
+ */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
   const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
   if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
@@ -162,6 +168,10 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
   return toBase64url(await sessionOf(hash, c.get('pass').subject, secret))
 }
 
+/**
+ * Passes the upgrade to the document's object. The client's first `read` frame travels in a
+ * subprotocol, which saves a round trip.
+ */
 async function openLog(c: EdgeContext): Promise<Response> {
   const offered = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
   const read = offered
@@ -217,8 +227,8 @@ async function deleteShare(c: EdgeContext): Promise<Response> {
   const isRecipient = equalBytes(recipient, c.get('pass').subject)
 
   // The recipient deletes the shares of all senders. Anyone else can delete only their own.
-  const sender = isRecipient ? true : c.get('userId')
-  if (sender !== undefined) {
+  const sender = isRecipient ? undefined : c.get('userId')
+  if (isRecipient || sender !== undefined) {
     const inbox = getLog(c, await deriveCatalogueId(recipient))
     await inbox.deleteShares(c.req.param('id') ?? '', sender)
   }

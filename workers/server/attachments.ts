@@ -49,6 +49,8 @@ export const attachmentRoutes: Routes = {
 
 async function erase(c: EdgeContext): Promise<Response> {
   const { id, document, room } = c.get('body') as s.TypeOf<typeof Address>
+
+  // A document lists its attachments, so one of those is erased through the document's object.
   if (document === undefined) {
     await getAttachment(c.env, c.get('network'), id).delete()
   } else {

@@ -2,6 +2,9 @@
 // directory, so a page load never wakes the backend's object.
 //
 // Every time in a request is by the application's clock, which also dates its logins and tokens.
+//
+// A *login* is a session of the application, identified by the time at which it began. A *visit* is
+// a page's request for a token. protocol/users/logins.ts has the rules.
 
 import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -10,7 +13,7 @@ import { revokeAccess, shardOf } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
 const BODY_BYTES_MAX = 4_096
-const shared = {
+const commonOptions = {
   access: 'server',
   priority: 'high',
   query: { network: s.networkName },
@@ -18,7 +21,7 @@ const shared = {
 } as const
 
 /** Revocations are never shed, so that no flood can delay them. */
-const revocation = { ...shared, priority: 'critical' } as const
+const revocationOptions = { ...commonOptions, priority: 'critical' } as const
 
 const VisitBody = s.object({
   userId,
@@ -48,35 +51,35 @@ const UserBody = s.object({ userId, nowMs: s.ms })
 
 export const loginRoutes: Routes = {
   'POST /v1/server/visit': {
-    ...shared,
+    ...commonOptions,
     summary: 'Decide whether a login gets a token, and which version of the identity secret',
     body: s.json('The login', VisitBody),
     responses: { 200: s.json('The decision', VisitAnswer) },
-    handler: visit,
+    handler: decideVisit,
   },
   'POST /v1/server/check-login': {
-    ...shared,
+    ...commonOptions,
     summary: 'Check whether a login has ended',
     body: s.json('The login', LoginBody),
     responses: { 200: s.json('The state of the login', s.object({ hasEnded: s.flag })) },
     handler: checkLogin,
   },
   'POST /v1/server/sign-out': {
-    ...revocation,
+    ...revocationOptions,
     summary: 'End one login',
     body: s.json('The login', SignOutBody),
     responses: { 200: s.json('The login has ended', s.object({})) },
     handler: signOut,
   },
   'POST /v1/server/sign-out-everywhere': {
-    ...revocation,
+    ...revocationOptions,
     summary: "End all of a user's logins, tokens and sockets",
     body: s.json('The user, and the time of the last login to end', SignOutEverywhereBody),
     responses: { 200: s.json('Whether the logins could be ended', s.object({ hasEnded: s.flag })) },
     handler: signOutEverywhere,
   },
   'POST /v1/server/revoke': {
-    ...revocation,
+    ...revocationOptions,
     summary: "End a user's tokens and sockets, but not the logins",
     body: s.json('The user', UserBody),
     responses: { 200: s.json('The earlier tokens are refused', s.object({})) },
@@ -84,7 +87,7 @@ export const loginRoutes: Routes = {
   },
 }
 
-async function visit(c: EdgeContext): Promise<Response> {
+async function decideVisit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = c.get('body') as Visit & { userId: string }
   const outcome = await shardOf(c, userId).visit(userId, visit)
 
@@ -119,6 +122,8 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
   const body = c.get('body') as s.TypeOf<typeof SignOutEverywhereBody>
   const { userId, loginsUntilMs, nowMs, isByServer } = body
 
+  // The logins cannot be ended if the application does not date them. The tokens are revoked
+  // anyway, including those from this very millisecond.
   const hasEnded = await shardOf(c, userId).endAllLogins(userId, loginsUntilMs)
   await revokeAccess(c, {
     userId,

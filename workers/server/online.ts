@@ -27,6 +27,8 @@ async function listOnline(c: EdgeContext): Promise<Response> {
   const { room } = c.get('body') as s.TypeOf<typeof Question>
   const members = await c.env.ROOMS.getByName(roomObjectName(c.get('network'), room)).connected()
 
+  // A user with several tabs or devices is listed once, and so is a guest's peer id. The
+  // application's own server is left out.
   const users = new Map<string, OnlineUser>()
   for (const { peer, user } of members) {
     const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(user) }

@@ -1,4 +1,7 @@
 // Gives a user the key of a room's document, and has the key rotated when that user's access ends.
+//
+// The *backend* is the Durable Object that acts for the application's server, and supplies the
+// keys. A *lease* holds the rights that the caller's token gives. An open edge has no tokens.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
@@ -75,7 +78,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'open-edge', message)
   }
 
-  // Tokens need not list such rooms.
+  // Every token may join an internal room, so its key would protect nothing.
   if (isReservedName(room)) {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
@@ -92,7 +95,10 @@ async function grantKey(c: EdgeContext): Promise<Response> {
   return refusal ?? c.json(key)
 }
 
-/** The backend may answer with a price. In that case we charge the user, and ask again. */
+/**
+ * Asks the backend for the key. If that involves creating the document, or follows a rotation that
+ * the user has caused, we charge the user's storage budget and ask again.
+ */
 async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
   const { denied } = c.get('body') as RoomKeyRequest
   const request = { room, userId: c.get('userId'), role, denied }
@@ -115,14 +121,18 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
  * The first check may have used a cache, or come before a revocation whose rotation is already
  * over. The backend now has the user on record, so a revocation after this check rotates the key.
  */
-async function checkAccessAgain(c: EdgeContext, denied: number): Promise<Response | undefined> {
+async function checkAccessAgain(
+  c: EdgeContext,
+  deniedBefore: number,
+): Promise<Response | undefined> {
   const userId = c.get('userId')
   if (userId !== undefined) {
     invalidateCachedUser(c, userId)
   }
 
   const refusal = await checkAccess(c, roomKeyRoute)
-  if (refusal === undefined && c.get('lease')?.denied !== denied) {
+  const haveRightsChanged = c.get('lease')?.denied !== deniedBefore
+  if (refusal === undefined && haveRightsChanged) {
     return refuse(c, 503, 'edge-busy', "the user's rights changed during the request")
   }
 

@@ -1,4 +1,7 @@
 // The routes with which the backend's object enrols users who have never logged in.
+//
+// The *backend* acts for the application's server. It publishes these users' keys in the user
+// directory, so that others can write to them and share with them before their first login.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'

@@ -1,5 +1,8 @@
 // Reads the user directory, and refuses replaced identities and revoked tokens on every route of a
 // closed edge.
+//
+// A *closed* edge requires a token, which names the user. The caller's *pass* proves its identity.
+// The directory says which identity belongs to which user, and which tokens are revoked.
 
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -56,9 +59,12 @@ export function findOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | 
   return findOwner(c.env, c.get('network'), id)
 }
 
+/** Counts as earlier than every revocation. */
+const UNKNOWN_ISSUE_TIME_MS = 0
+
 /**
- * An `authorize` hook that names no time vouches for the user right now. A token without `iat` may
- * be arbitrarily old.
+ * Returns when the caller's access was granted. An `authorize` hook that names no time vouches for
+ * the user right now, while a token without `iat` may be arbitrarily old.
  */
 export function issuedAtMs(c: EdgeContext): number {
   const issuedAt = c.get('access')?.issuedAt
@@ -66,7 +72,7 @@ export function issuedAtMs(c: EdgeContext): number {
     return issuedAt.getTime()
   }
 
-  return accessMode(c) === 'hook' ? Date.now() : 0
+  return accessMode(c) === 'hook' ? Date.now() : UNKNOWN_ISSUE_TIME_MS
 }
 
 /** Returns the peer id that the caller's pass proves. */
@@ -80,7 +86,9 @@ export function callerMayReplace(c: EdgeContext): boolean {
 
 /** An entry with a note takes about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
 const CACHED_MAX = 1_000
+/** Each user's entry and revocations, by user id. */
 const standings = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
+/** The entry that has or had each identity, by peer id. */
 const owners = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
 function readCached<Value>(
@@ -122,7 +130,8 @@ export async function admitUser(
   const id = peerIdText(peer)
 
   // A device that has just been removed must neither delete anything nor reopen its mailbox.
-  const needsFreshCheck = c.req.method === 'DELETE' || c.req.param('id') === id
+  const concernsOwnMailbox = c.req.param('id') === id
+  const needsFreshCheck = c.req.method === 'DELETE' || concernsOwnMailbox
   if (userId !== undefined && needsFreshCheck) {
     invalidateCachedUser(c, userId)
   }
@@ -146,6 +155,7 @@ export async function admitUser(
     return refusalOf('identity-foreign')
   }
 
+  // A guest has no user whose tokens could have been revoked.
   if (userId === undefined || standing === undefined) {
     return undefined
   }
@@ -157,6 +167,8 @@ export async function admitUser(
 
   c.set('grant', grant)
 
+  // A new identity must be able to set itself up, even if a thief has used up the user's storage
+  // budget. So for a short time, it may use the part that is reserved for recovery.
   const isJustReplaced = Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS
   c.set('mayUseReserve', isJustReplaced)
 

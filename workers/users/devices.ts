@@ -16,7 +16,7 @@ import {
   shardOf,
   type UserRefusal,
 } from './admission.ts'
-import { revokeAccess, undoAbuse } from './revocation.ts'
+import { restoreAllowances, revokeAccess } from './revocation.ts'
 
 export const Device = s.object(
   {
@@ -72,6 +72,7 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   const deviceId = c.req.param('id') ?? ''
   const store = findDeviceStore(c)
 
+  // Only a token that is recent, and newer than the last revocation, may remove a device.
   const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
   if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs)) {
     return refuse(c, ...refusalOf('token-stale'))
@@ -81,6 +82,8 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   const listed = devices?.find((device) => device.id === deviceId)
   const wasListed = listed !== undefined
 
+  // Removing a device ends its login. A thief with an old login must not be able to end each new
+  // login of the owner.
   const callerMs = c.get('access')?.loggedInAt?.getTime()
   const targetMs = listed?.loggedInAtMs
   if (callerMs && targetMs && !mayEndLogin({ callerMs, targetMs }, Date.now())) {
@@ -89,13 +92,14 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
   }
 
-  // Adding the device has paid for its removal, so a thief cannot prevent that by using up the
-  // user's budget.
+  // Adding a device was charged for its removal too, so a thief cannot prevent that by using up the
+  // user's storage budget. Any other request is charged now.
   if (!wasListed) {
     await pay(c, entryCost(0))
   }
 
-  // A revocation disturbs all of the user's devices, so it must cost a device or a login.
+  // A revocation makes all of the user's devices get new tokens. So it happens only if a listed
+  // device is removed, or the caller gives up its own login.
   const isSelf = c.req.query('isSelf') === '1'
   if (userId !== undefined && (wasListed || isSelf)) {
     const reason = isSelf ? 'signed-out' : 'device-removed'
@@ -109,10 +113,11 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
 
   await store?.remove(c, identity, deviceId, 'device-removed')
 
-  // A thief who has only one token can revoke nothing with it for a second time.
+  // The removed device may have used up the user's allowances, so we restore them. That takes a
+  // token newer than the last revocation, or a thief could repeat it with the one that it has.
   const hasRevokedMore = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
   if (wasListed && hasRevokedMore && !isSelf) {
-    await undoAbuse(c, entry.userId, { cause: 'tokens' })
+    await restoreAllowances(c, entry.userId, { cause: 'tokens' })
   }
 
   return c.json({ wasListed })

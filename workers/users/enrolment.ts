@@ -1,10 +1,19 @@
 // Enrols identities and devices in the user directory. Enrolling a new identity for a known user
 // replaces the old one. protocol/users/directory.ts has the rules.
+//
+// A *guest* is a caller whose token names no user. The *reserve* is the part of a user's storage
+// budget that is kept for recovering from a theft.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { type EnrolRequest, enrol, entryCost, isRevoked } from '../../protocol/users/directory.ts'
+import {
+  type EnrolRequest,
+  enrol,
+  entryCost,
+  isEnrolRefusal,
+  isRevoked,
+} from '../../protocol/users/directory.ts'
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
@@ -57,9 +66,10 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
   // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
   // claim on the identity.
   let entry = enrol(before, applicant, request, Date.now())
-  if (typeof entry !== 'string' && entry !== before) {
+  if (!isEnrolRefusal(entry) && entry !== before) {
     await pay(c, entryCost(c.get('bytes').length))
 
+    // The identity's shard records its user first, so that two users cannot enrol the same one.
     const claimant = await shardOf(c, id).claim(id, userId, request.keys)
     if (claimant !== userId) {
       return refuse(c, ...refusalOf('identity-foreign'))
@@ -68,7 +78,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     entry = await shardOf(c, userId).enrol(applicant, request)
   }
 
-  if (typeof entry === 'string') {
+  if (isEnrolRefusal(entry)) {
     return refuse(c, ...refusalOf(entry))
   }
 
@@ -77,10 +87,12 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
   }
 
-  // A repeated request finishes a replacement that was interrupted here.
+  // A replacement ends by revoking the old identity's access and removing its devices. If that was
+  // interrupted, a repeated request finds those devices still listed, and finishes the work.
   const devices = findDeviceStore(c)
   const previousId = entry.previousIds.at(-1)
-  if (previousId !== undefined && (isNewIdentity || request.replaces === 'any')) {
+  const mayBeUnfinished = isNewIdentity || request.replaces === 'any'
+  if (previousId !== undefined && mayBeUnfinished) {
     const oldDevices = isNewIdentity ? undefined : await devices?.list(c, previousId)
     const isFinished = oldDevices?.length === 0
     if (!isFinished) {

@@ -1,5 +1,8 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
+//
+// The directory maps each user id to the peer id of that user's *identity*, which all of the user's
+// devices share. A device *enrols* to enter itself and its identity there.
 
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { KEYS_LENGTH, NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/users/directory.ts'
@@ -19,6 +22,7 @@ export { isEnrolled } from './lookup.ts'
 export { type Revocation, revokeAccess } from './revocation.ts'
 
 const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
+/** Data that a replacement of the identity leaves for the user's other devices, in base64url. */
 const note = s.optional(
   s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }),
 )

@@ -29,6 +29,7 @@ export async function findUser(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
+  // This form asks only for the public keys that an identity has published.
   if (keysOf !== undefined) {
     return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
   }
@@ -39,10 +40,12 @@ export async function findUser(c: EdgeContext): Promise<Response> {
       : await findOwnerEntry(c, peer as PeerId)
   const deviceId = entry && withDevice ? await findLastSeenDevice(c, entry.id) : undefined
 
+  // This token may not learn who the peer's user is, so it gets only the device.
   if (peer !== undefined && !allowed.byPeer) {
     return c.json({ deviceId })
   }
 
+  // A peer without a user is either a guest, whose token names none, or has not enrolled yet.
   if (peer !== undefined && entry === undefined) {
     return c.json({ isGuest: await shardOf(c, peer).isGuest(peer as PeerId) })
   }

@@ -63,23 +63,35 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   await shardOf(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
-  const unreached = await shardOf(c, userId).recheckSockets(userId)
+  const unreachedObjects = await shardOf(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
-  // A thief can cause the other reasons at will. `removeDevice` decides about its own.
+  // Only these two reasons restore the user's allowances, because a thief can cause the others at
+  // will. `removeDevice` makes that decision for itself.
   if (reason === 'signed-out-everywhere') {
-    await undoAbuse(c, userId, { cause: 'logins', sparedLoginMs, isByServer })
+    await restoreAllowances(c, userId, { cause: 'logins', sparedLoginMs, isByServer })
   } else if (reason === 'user-revoked') {
-    await undoAbuse(c, userId, { cause: 'tokens' })
+    await restoreAllowances(c, userId, { cause: 'tokens' })
   }
 
-  if (unreached > 0) {
-    throw new Unavailable(`${unreached} objects with the user's sockets did not answer`, RETRY_MS)
+  // Some sockets may still be open, so the caller has to repeat the request.
+  if (unreachedObjects > 0) {
+    throw new Unavailable(
+      `${unreachedObjects} objects with the user's sockets did not answer`,
+      RETRY_MS,
+    )
   }
 }
 
-/** Gives a user back what a thief may have used up to prevent the recovery. */
-export async function undoAbuse(c: EdgeContext, userId: string, refill: Refill): Promise<void> {
+/**
+ * Undoes what a thief may have done to prevent the recovery. It refills the part of the user's
+ * storage budget that is reserved for that, and lets the features pardon the identity.
+ */
+export async function restoreAllowances(
+  c: EdgeContext,
+  userId: string,
+  refill: Refill,
+): Promise<void> {
   const budget = new Budget(c.env, Date.now)
   const payer = await payerOfUser(c.env, userId)
   await budget.refillReserve(payer, refill)

@@ -27,6 +27,8 @@ export async function vouch(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
+  // The voucher counts against the sponsor, and against its address or user. The storage budget is
+  // charged only if the quota allows one.
   const payer = await payerOf(c)
   const accounts = [sponsor, `payer ${payer ?? sponsor}`]
   const takeVoucher = () => shardOf(c, 'vouchers').takeVoucher(accounts, quota)

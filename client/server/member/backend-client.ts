@@ -3,6 +3,9 @@
 // Concurrent jobs share one client, which is closed soon after the last of them. The object may be
 // stopped at any moment, so an alarm is pending whenever the client is open. Closing the client
 // moves that alarm to when it is really needed.
+//
+// The *backend* is the Durable Object that acts for the application's server. A *session* is one
+// run of its client, from opening to closing.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -24,20 +27,23 @@ import { Session } from './session.ts'
 /** Opening the client costs more than most jobs, so a burst of calls should share it. */
 const SESSION_IDLE_MS = 5_000
 
+/** The pool has only one session, so any key will do. */
+const SESSION_KEY = ''
+
 const SCHEDULE_KEY = 'mail-schedule'
 
 export class BackendClient implements HostedMember {
   readonly #host: MemberHost
-  readonly #later: LaterJobs
+  readonly #laterJobs: LaterJobs
   readonly #access: MemberAccess
-  #schedule: MailSchedule
+  #mailSchedule: MailSchedule
 
   constructor(host: MemberHost) {
     this.#host = host
-    this.#later = new LaterJobs(host.store)
+    this.#laterJobs = new LaterJobs(host.store)
 
     const stored = readValue(host.store, SCHEDULE_KEY)
-    this.#schedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
+    this.#mailSchedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
 
     const sessions = new IdlePool<Session>({
       idleMs: SESSION_IDLE_MS,
@@ -49,9 +55,9 @@ export class BackendClient implements HostedMember {
 
     this.#access = {
       host,
-      withSession: (work) => sessions.use('', work),
+      withSession: (work) => sessions.use(SESSION_KEY, work),
       runLater: (job, atMs) => {
-        this.#later.add(job, atMs)
+        this.#laterJobs.add(job, atMs)
         this.#setAlarm()
       },
     }
@@ -61,13 +67,17 @@ export class BackendClient implements HostedMember {
     return this.#runJob(decodeJob(bytes)).then(encodeResult, encodeFailure)
   }
 
+  /**
+   * Called by the alarm. It runs the stored jobs that are due, and sends the mail that is waiting.
+   */
   async resume(): Promise<void> {
-    const isMailDue = (this.#schedule.wakeAtMs ?? Infinity) <= wallClockMs()
+    // The next wake-up is stored first, because the object may be stopped during the work.
+    const isMailDue = (this.#mailSchedule.wakeAtMs ?? Infinity) <= wallClockMs()
     if (isMailDue) {
-      this.#reschedule(scheduleWhileOpen(this.#schedule, wallClockMs()))
+      this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
     }
 
-    await this.#later.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
+    await this.#laterJobs.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
 
     if (isMailDue) {
       await this.#access
@@ -87,7 +97,10 @@ export class BackendClient implements HostedMember {
     return implementation(this.#access, input)
   }
 
-  /** A busy client may never close, and must not be taken for one that keeps failing. */
+  /**
+   * Waits for the outbox to empty, and then resets the count of attempts. A busy client may never
+   * close, and must not be taken for one that keeps failing.
+   */
   async #settleMail(session: Session): Promise<void> {
     await session.settleMail()
     if (session.backlog !== 'unsent') {
@@ -96,24 +109,24 @@ export class BackendClient implements HostedMember {
   }
 
   #open(): Promise<Session> {
-    this.#reschedule(scheduleWhileOpen(this.#schedule, wallClockMs()))
+    this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
     return Session.open(this.#host)
   }
 
   async #close(session: Session): Promise<void> {
     const { backlog } = session
     await session.close()
-    this.#reschedule(scheduleAfterClosing(this.#schedule, backlog, wallClockMs()))
+    this.#reschedule(scheduleAfterClosing(this.#mailSchedule, backlog, wallClockMs()))
   }
 
   #reschedule(schedule: MailSchedule): void {
-    this.#schedule = schedule
+    this.#mailSchedule = schedule
     this.#host.store.write(new Map([[SCHEDULE_KEY, encodeCbor([schedule], 'the schedule')]]))
     this.#setAlarm()
   }
 
   #setAlarm(): void {
-    const atMs = Math.min(this.#schedule.wakeAtMs ?? Infinity, this.#later.nextAtMs)
+    const atMs = Math.min(this.#mailSchedule.wakeAtMs ?? Infinity, this.#laterJobs.nextAtMs)
     this.#host.setAlarm(atMs === Infinity ? undefined : atMs)
   }
 }

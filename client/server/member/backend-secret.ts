@@ -13,11 +13,12 @@ import { openSuite } from '../../core/internals.ts'
 const SECRET_KEY = 'secret'
 
 export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
+  // The directory stores the first secret that it is offered, and always answers with that one.
   const stored = readValue(host.store, SECRET_KEY)
   const offered = toBase64url(stored ?? (await newSecret(host)))
-  const safeguarded = await host.safeguard.keepSecret(offered)
+  const inDirectory = await host.safeguard.keepSecret(offered)
 
-  if (stored !== undefined && safeguarded !== offered) {
+  if (stored !== undefined && inDirectory !== offered) {
     const problem =
       "the backend's keys are not those in the user directory, since only one of them was restored"
     throw new WaypostError('identity-conflict', problem, {
@@ -25,7 +26,7 @@ export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
     })
   }
 
-  const secret = fromBase64url(safeguarded) as Uint8Array
+  const secret = fromBase64url(inDirectory) as Uint8Array
   if (stored === undefined) {
     host.store.write(new Map([[SECRET_KEY, secret]]))
   }

@@ -42,7 +42,8 @@ export function undeleteDocument(
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
-    // If the log can be read, it was either never deleted or has already been succeeded.
+    // If the log can be read, the document either was never deleted, or is gone for good and the
+    // room has a new one. Only in the second case is the log an unused successor.
     let isTooLate = false
     try {
       isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))
@@ -59,6 +60,7 @@ export function undeleteDocument(
   })
 }
 
+/** Also resolves if the document has already been deleted. */
 export function deleteDocument(
   member: MemberAccess,
   { room }: JobInput<'deleteDocument'>,

@@ -20,16 +20,20 @@ export interface PoolOptions<Resource> {
 export class IdlePool<Resource> {
   readonly #options: PoolOptions<Resource>
   readonly #entries = new Map<string, PoolEntry<Resource>>()
+  /** The resources that are still closing, which their successors wait for. */
   readonly #closing = new Map<string, Promise<void>>()
 
   constructor(options: PoolOptions<Resource>) {
     this.#options = options
   }
 
+  /** Runs the work with the resource of this key, which is opened if necessary. */
   async use<Result>(key: string, work: (resource: Resource) => Promise<Result>): Promise<Result> {
     let entry = this.#acquire(key)
     try {
       const resource = await entry.opening
+
+      // The resource has ended by itself, so we replace it, but only once.
       if (!this.#options.isUsable(resource)) {
         this.#close(key, entry)
         entry = this.#acquire(key)
@@ -78,6 +82,7 @@ export class IdlePool<Resource> {
   }
 
   #close(key: string, entry: PoolEntry<Resource>): void {
+    // Another job has already closed or replaced it.
     if (this.#entries.get(key) !== entry) {
       return
     }

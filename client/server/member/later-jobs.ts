@@ -28,23 +28,24 @@ export class LaterJobs {
 
   /** Infinite if there is no job. */
   get nextAtMs(): number {
-    return Math.min(...this.#all().map(({ dueAtMs }) => dueAtMs))
+    return Math.min(...this.#readJobs().map(({ dueAtMs }) => dueAtMs))
   }
 
   /** There is one entry for each name of a job, which keeps its earliest time. */
   add(job: Job, atMs: number): void {
-    const existing = this.#all().find((stored) => stored.job.name === job.name)
+    const existing = this.#readJobs().find((stored) => stored.job.name === job.name)
     const dueAtMs = Math.min(atMs, existing?.dueAtMs ?? Infinity)
-    this.#write({ job, dueAtMs, attempts: 0 })
+    this.#saveJob({ job, dueAtMs, attempts: 0 })
   }
 
+  /** Runs the jobs that are due, one at a time. One that fails stays stored, with a later time. */
   async runDue(run: (job: Job) => Promise<unknown>, onFailure: (error: unknown) => void) {
-    const due = this.#all().filter(({ dueAtMs }) => dueAtMs <= wallClockMs())
+    const due = this.#readJobs().filter(({ dueAtMs }) => dueAtMs <= wallClockMs())
 
     for (const { job, attempts } of due) {
       // The retry is stored first, because the object may be stopped during the job.
       const dueAtMs = wallClockMs() + retryDelayMs(attempts)
-      const retry = this.#write({ job, dueAtMs, attempts: attempts + 1 })
+      const retry = this.#saveJob({ job, dueAtMs, attempts: attempts + 1 })
       await run(job).then(() => this.#deleteUnlessChanged(job, retry), onFailure)
     }
   }
@@ -58,11 +59,11 @@ export class LaterJobs {
     }
   }
 
-  #all(): LaterJob[] {
+  #readJobs(): LaterJob[] {
     return this.#store.read(PREFIX, PREFIX_END).map(({ bytes }) => decode(bytes))
   }
 
-  #write(later: LaterJob): Uint8Array {
+  #saveJob(later: LaterJob): Uint8Array {
     const bytes = encodeCbor([later], later.job.name)
     this.#store.write(new Map([[PREFIX + later.job.name, bytes]]))
     return bytes

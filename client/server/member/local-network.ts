@@ -46,7 +46,7 @@ class LocalSocket {
     upgrade.then(
       ({ webSocket, status }) => {
         if (webSocket) {
-          this.#adopt(webSocket)
+          this.#useSocket(webSocket)
         } else {
           this.#closed(ABNORMAL_CLOSURE, `status ${status}`)
         }
@@ -68,7 +68,8 @@ class LocalSocket {
     }
   }
 
-  #adopt(socket: WorkerSocket): void {
+  /** Starts to pass on the events of the socket that the upgrade has returned. */
+  #useSocket(socket: WorkerSocket): void {
     this.#socket = socket
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', (event) => this.onmessage?.(event))

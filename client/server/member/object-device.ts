@@ -1,6 +1,9 @@
 // Stores the backend's identity in its Durable Object. As in Node, the key lies beside the data
 // that it encrypts. Cloudflare runs one instance of an object at a time, so locks and fences only
 // have to work within this instance.
+//
+// A *fence* is a named token. Raising it with a new token makes all writes fail that still carry
+// the old one, which stops a writer that has lost its lock.
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { MemberStore } from '../../../protocol/server/member.ts'
@@ -77,6 +80,7 @@ class ObjectDatabase implements Database {
     this.#fences.set(name, token)
   }
 
+  /** Resolves to the function that releases the lock, once all earlier holders have released it. */
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     const earlier = this.#locks.get(name) ?? Promise.resolve()
     const { promise: released, resolve: release } = Promise.withResolvers<void>()
@@ -93,6 +97,7 @@ class ObjectDatabase implements Database {
       await orAborted(earlier, signal)
       return release
     } catch (error) {
+      // A caller that gives up must not block those that are queued behind it.
       release()
       throw error
     }

@@ -2,6 +2,8 @@
 //
 // Its records bypass the client's storage, so that revoking a user who has no room's key, which is
 // the usual case, does not have to open the client.
+//
+// The *backend* is the Durable Object that acts for the application's server.
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { oncePer, wallClockMs } from '../../core/index.ts'

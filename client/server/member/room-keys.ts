@@ -6,8 +6,12 @@
 //
 // After a restore or a loss of the storage, anyone may have a key without being on record. So all
 // rooms are then rotated once, and no revocation resolves before that.
+//
+// The *roster* is a document's signed list of members, where all users with one role share a
+// *group*. An *epoch* lasts from one rotation to the next, and its *generation* is a hash that
+// names it.
 
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
@@ -20,11 +24,29 @@ import {
   afterGrant,
   grantWaitMs,
   isObsolete,
-  type KeyHolder,
   mustPayForRotation,
 } from '../../../protocol/server/key-holders.ts'
 import { type MemberStore, readValue, type Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
+import {
+  type Changes,
+  COMPLETENESS,
+  type Completeness,
+  encodeRow,
+  folderEnd,
+  HOLDERS,
+  type HolderRow,
+  holderFolder,
+  holderKey,
+  INTENTS,
+  type Intent,
+  intentKey,
+  ROOMS,
+  type RoomRow,
+  roomKey,
+  SWEEP,
+  type Sweep,
+} from './room-key-records.ts'
 
 /** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
@@ -48,49 +70,6 @@ export interface RoomKeyPorts {
   seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
 
-type Changes = Map<string, Uint8Array | undefined>
-
-interface RoomRow extends RoomEpoch {
-  readonly readAtMs: number
-}
-
-interface HolderRow extends KeyHolder {
-  readonly room: string
-}
-
-/** A rotation that is due at `atMs`. */
-interface Intent {
-  readonly room: string
-  readonly atMs: number
-  /** True if our record of who has the room's key may be incomplete. */
-  readonly hasUnknownHolders?: boolean
-}
-
-/** Says that the records have been complete since this restore. */
-interface Completeness {
-  readonly restoreId: string
-}
-
-/** Where the search for obsolete records of holders continues. */
-interface Sweep {
-  readonly fromKey: string
-}
-
-const COMPLETENESS = 'room-keys/completeness'
-const SWEEP = 'room-keys/sweep'
-const HOLDERS = 'room-keys/holders/'
-const ROOMS = 'room-keys/rooms/'
-const INTENTS = 'room-keys/intents/'
-
-const intentKey = (room: string) => INTENTS + room
-const roomKey = (room: string) => ROOMS + room
-// As JSON, no user's folder is the beginning of another's.
-const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
-const holderKey = (userId: string, room: string) => holderFolder(userId) + room
-// '0' is the character after '/'.
-const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
-const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
-
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
   /** The last task of each room that has any. */
@@ -100,26 +79,31 @@ export class RoomKeys {
     this.#ports = ports
   }
 
+  /**
+   * Resolves to the room's key for a role. Unless `isPaid` is set, it may instead name what the
+   * user's storage budget must be charged for first.
+   */
   grant(request: JobInput<'grantRoomKey'>): Promise<JobResult<'grantRoomKey'>> {
     const { room, userId, role, denied, isPaid } = request
     return this.#runExclusively(room, async () => {
-      await this.#checkRecords()
+      await this.#invalidateKeysIfRestored()
 
-      if (!isPaid && this.#get(roomKey(room)) === undefined) {
+      if (!isPaid && this.#readRow(roomKey(room)) === undefined) {
         return { due: 'room' }
       }
 
+      // If the user's role is lower than before, this schedules a rotation of the key that it has.
       if (userId !== undefined) {
         this.#checkRate(userId, room)
         const wasReader = role === 'read' && denied?.role === 'read'
         this.#recordChange(userId, wasReader ? 'also-reads' : role, room)
       }
 
-      const epoch = await this.#epochFor(request)
+      const epoch = await this.#findEpoch(request)
       const name = { generation: epoch.generation, role }
 
       if (userId !== undefined) {
-        const holder = this.#get<HolderRow>(holderKey(userId, room))
+        const holder = this.#readRow<HolderRow>(holderKey(userId, room))
         if (!isPaid && mustPayForRotation(holder, epoch.generation)) {
           return { due: 'rotation' }
         }
@@ -134,9 +118,10 @@ export class RoomKeys {
 
   /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
   async revoke(userId: string, end: AccessEnd): Promise<{ readonly isDone: boolean }> {
-    await this.#checkRecords()
+    await this.#invalidateKeysIfRestored()
 
-    const uncertain = this.#list<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
+    // The user may also have the key of any room whose holders we do not know.
+    const uncertain = this.#listRows<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
     const dueRooms = this.#recordChange(userId, end)
     const rooms = [...new Set([...dueRooms, ...uncertain.map(({ room }) => room)])]
 
@@ -149,10 +134,13 @@ export class RoomKeys {
     await this.#rotateAll(this.#recordChange(userId, 'none', room))
   }
 
-  /** Makes each later grant read the roster, until the document is back or has a successor. */
+  /**
+   * Deletes a room's document with `remove`. We forget its groups first, so each later grant reads
+   * the roster, until the document is back or has a successor.
+   */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
-      const known = this.#get<RoomRow>(roomKey(room))
+      const known = this.#readRow<RoomRow>(roomKey(room))
       if (known !== undefined) {
         this.#ports.store.write(new Map([[roomKey(room), encodeRow({ ...known, roles: [] })]]))
       }
@@ -161,7 +149,10 @@ export class RoomKeys {
     })
   }
 
-  /** A deleted document cannot be rotated, so that is made up for once it is back. */
+  /**
+   * Brings a room's document back with `undelete`, and rotates its key. No rotation was possible
+   * while it was deleted.
+   */
   reopen(room: string, undelete: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
       const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
@@ -169,27 +160,30 @@ export class RoomKeys {
       this.#ports.store.write(new Map([[intentKey(room), encodeRow(intent)]]))
 
       await undelete()
-      await this.#update(room)
+      await this.#syncRoster(room)
     })
   }
 
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
-    const intents = this.#list<Intent>(INTENTS)
+    const intents = this.#listRows<Intent>(INTENTS)
     this.#scheduleWakeUp(intents)
 
     const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
     await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
   }
 
+  // ---- who has which key ------------------------------------------------------------------------
+
   /** Makes a rotation of every room due, if the records are new or come from a backup. */
-  async #checkRecords(): Promise<void> {
+  async #invalidateKeysIfRestored(): Promise<void> {
     const { store, safeguard, restoreId } = this.#ports
-    const isComplete = () => this.#get<Completeness>(COMPLETENESS)?.restoreId === restoreId
+    const isComplete = () => this.#readRow<Completeness>(COMPLETENESS)?.restoreId === restoreId
     if (isComplete()) {
       return
     }
 
+    // Another job may do this work while we wait for the user directory's list of rooms.
     const safeguarded = await safeguard.rooms()
     if (isComplete()) {
       return
@@ -211,7 +205,7 @@ export class RoomKeys {
   }
 
   #checkRate(userId: string, room: string): void {
-    const holder = this.#get<HolderRow>(holderKey(userId, room))
+    const holder = this.#readRow<HolderRow>(holderKey(userId, room))
     const retryAfterMs = grantWaitMs(holder, this.#ports.nowMs())
     if (retryAfterMs > 0) {
       const message = "this user has caused too many rotations of the room's key"
@@ -243,14 +237,14 @@ export class RoomKeys {
 
     for (const before of this.#holders(userId, onlyRoom)) {
       const { room } = before
-      const generation = this.#get<RoomRow>(roomKey(room))?.generation
+      const generation = this.#readRow<RoomRow>(roomKey(room))?.generation
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
       if (holder !== before) {
         changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
       }
 
       if (rotateAtMs !== undefined) {
-        const earlier = this.#get<Intent>(intentKey(room))
+        const earlier = this.#readRow<Intent>(intentKey(room))
         const intent = { ...earlier, room, atMs: Math.min(rotateAtMs, earlier?.atMs ?? Infinity) }
         intents.push(intent)
         changes.set(intentKey(room), encodeRow(intent))
@@ -268,23 +262,23 @@ export class RoomKeys {
 
   #holders(userId: string, room: string | undefined): HolderRow[] {
     if (room === undefined) {
-      return this.#list<HolderRow>(holderFolder(userId))
+      return this.#listRows<HolderRow>(holderFolder(userId))
     }
 
-    const holder = this.#get<HolderRow>(holderKey(userId, room))
+    const holder = this.#readRow<HolderRow>(holderKey(userId, room))
     return holder === undefined ? [] : [holder]
   }
 
   /** Returns the changes that delete the obsolete ones among the next few records of holders. */
   #sweepHolders(): Changes {
     const { store, nowMs } = this.#ports
-    const { fromKey } = this.#get<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
+    const { fromKey } = this.#readRow<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
     const entries = store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
 
     const changes: Changes = new Map()
     for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
       const holder = decodeCbor(bytes)[0] as HolderRow
-      const generation = this.#get<RoomRow>(roomKey(holder.room))?.generation
+      const generation = this.#readRow<RoomRow>(roomKey(holder.room))?.generation
       if (isObsolete(holder, generation, nowMs())) {
         changes.set(key, undefined)
       }
@@ -297,6 +291,8 @@ export class RoomKeys {
 
     return changes
   }
+
+  // ---- rotating ---------------------------------------------------------------------------------
 
   /** Sets the alarm for the earliest intent. One that is due now gets an alarm for its retry. */
   #scheduleWakeUp(intents: readonly Intent[]): void {
@@ -332,7 +328,7 @@ export class RoomKeys {
       }
 
       try {
-        await this.#update(room)
+        await this.#syncRoster(room)
       } catch (error) {
         if (!(error instanceof WaypostError && error.code === 'deleted')) {
           throw error
@@ -345,27 +341,27 @@ export class RoomKeys {
   }
 
   #isDue(room: string): boolean {
-    const intent = this.#get<Intent>(intentKey(room))
+    const intent = this.#readRow<Intent>(intentKey(room))
     return intent !== undefined && intent.atMs <= this.#ports.nowMs()
   }
 
   /** Usually answers from storage, so a full room can fetch the next key without a socket. */
-  async #epochFor({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
-    const known = this.#get<RoomRow>(roomKey(room))
+  async #findEpoch({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
+    const known = this.#readRow<RoomRow>(roomKey(room))
     if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
-      return this.#update(room, role)
+      return this.#syncRoster(room, role)
     }
 
     // If the edge denies the current key, either it or we have lost data.
     const isDenied = denied?.generation === known.generation && denied.role === role
     const mayReread = this.#ports.nowMs() >= known.readAtMs + REREAD_INTERVAL_MS
-    return isDenied && mayReread ? this.#update(room, role) : known
+    return isDenied && mayReread ? this.#syncRoster(room, role) : known
   }
 
   /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
-  #update(room: string, role?: GroupRole): Promise<RoomEpoch> {
+  #syncRoster(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
-      const known = this.#get<RoomRow>(roomKey(room))
+      const known = this.#readRow<RoomRow>(roomKey(room))
 
       if (known === undefined) {
         await this.#ports.safeguard.addRoom(room)
@@ -407,12 +403,14 @@ export class RoomKeys {
     }
   }
 
-  #get<Row>(key: string): Row | undefined {
+  // ---- storage ----------------------------------------------------------------------------------
+
+  #readRow<Row>(key: string): Row | undefined {
     const bytes = readValue(this.#ports.store, key)
     return bytes && (decodeCbor(bytes)[0] as Row)
   }
 
-  #list<Row>(folder: string): Row[] {
+  #listRows<Row>(folder: string): Row[] {
     return this.#entriesIn(folder).map(({ bytes }) => decodeCbor(bytes)[0] as Row)
   }
 

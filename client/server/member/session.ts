@@ -1,4 +1,6 @@
 // One run of the backend's client, from the first job after a pause until the object is idle again.
+//
+// The *backend* is the Durable Object that acts for the application's server.
 
 import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
@@ -72,7 +74,10 @@ export class Session {
     })
   }
 
-  /** Until the mailbox is open, the client may not have read its stored outbox. */
+  /**
+   * What is left of the mail that we have sent. Until the mailbox is open, the client may not have
+   * read its stored outbox, so that counts as `unsent`.
+   */
   get backlog(): Backlog {
     const { mail }: { mail?: MailStatus } = this.waypost.status().report
     if (mail?.state !== 'open' || mail.outbox > 0) {

@@ -6,6 +6,9 @@
 // the write key. Writers check that with a MAC. Readers must be able to check it without being able
 // to forge it, so they get the public half of an Ed25519 key that is derived from the write key.
 // That check is the only part of documents that is not post-quantum.
+//
+// An *epoch* lasts from one rotation of the keys to the next. The *roster* is the signed list of
+// members, and has a *slot* for each. An *envelope* holds an epoch's keys, encrypted for one slot.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
@@ -27,10 +30,10 @@ import type { DocumentRoster, RosterSlot } from '../roster.ts'
 const KEY_BYTES = SIZES.aeadKey
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
-type Use = 'edit' | 'checkpoint' | 'live' | 'peer' | 'previous key' | `presence ${string}`
+type KeyUse = 'edit' | 'checkpoint' | 'live' | 'peer' | 'previous key' | `presence ${string}`
 
 /** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
-export const presenceUse = (senderId: string): Use => `presence ${senderId}`
+export const presenceUse = (senderId: string): KeyUse => `presence ${senderId}`
 
 export function deriveDocumentKey(
   { hash }: Suite,
@@ -43,6 +46,7 @@ export function deriveDocumentKey(
 /** A document's name, or the room whose document it is. */
 export type PasswordScope = string | { readonly room: string }
 
+/** Derives the seed of the keys that all users of a password share. This is slow on purpose. */
 export function passwordSeed(
   subtle: Subtle,
   network: string,
@@ -97,6 +101,7 @@ async function deriveSealingKeys(suite: Suite, { seed }: MemberKeys): Promise<Ke
   return suite.kem.keyPair(sealingSeed)
 }
 
+/** Returns the public part of a member's keys, as the roster lists it. */
 export async function memberRecord(suite: Suite, member: MemberKeys): Promise<MemberRecord> {
   return {
     id: member.id,
@@ -163,7 +168,7 @@ export class EpochKeys {
   }
 
   async seal(
-    use: Use,
+    use: KeyUse,
     plaintext: Uint8Array,
     nonce = this.#suite.random(SIZES.nonce),
   ): Promise<Uint8Array> {
@@ -172,7 +177,7 @@ export class EpochKeys {
   }
 
   /** Resolves to undefined if the ciphertext is forged or was sealed for a different use. */
-  async open(use: Use, sealed: Uint8Array): Promise<Uint8Array | undefined> {
+  async open(use: KeyUse, sealed: Uint8Array): Promise<Uint8Array | undefined> {
     if (sealed.length < SIZES.nonce + SIZES.tag) {
       return undefined
     }
@@ -214,13 +219,14 @@ export class EpochKeys {
       return undefined
     }
 
+    // A writer checks the MAC, which is a tag over the edit with an empty ciphertext.
     if (this.#isWriter) {
       const macKey = await this.#mac()
       const opened = await macKey.open(sealed.slice(0, SIZES.nonce), update, mac)
       return opened === undefined ? undefined : update
     }
 
-    // A malformed signature or key makes some platforms throw.
+    // A reader checks the signature. A malformed signature or key makes some platforms throw.
     const { ed25519 } = this.#suite
     const isSigned = await ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
     return isSigned ? update : undefined
@@ -233,6 +239,8 @@ export class EpochKeys {
    */
   async envelopeFor(recipient: Recipient, previous: Uint8Array): Promise<Uint8Array> {
     const { role, sealingKey } = recipient
+
+    // A reader must not get the write key, only the public key that verifies live edits.
     const needsPublicKey = role === 'read' && this.#isWriter
     const roleKey = needsPublicKey ? (await this.#signer()).publicKey : this.#roleKey
     const secret = concat([this.readKey, roleKey])
@@ -259,6 +267,7 @@ export async function openEpochs(
   let secret = await openSecret(suite, roster, slot, member)
 
   for (let epoch = newest; secret !== undefined; epoch--) {
+    // Only the newest secret comes from an envelope. The earlier ones are read keys alone.
     const hasWriteKey = epoch === newest && slot.role !== 'read'
     const keys = await EpochKeys.from(suite, secret, hasWriteKey)
     epochs[epoch] = keys

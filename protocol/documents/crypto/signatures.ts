@@ -1,4 +1,8 @@
 // Hashes, signs and verifies the entries of one document.
+//
+// The *roster* is the document's signed list of members, and has a *slot* for each. An *envelope*
+// holds the document's keys, encrypted for one slot. A *run* is a series of roster entries by one
+// admin, of which only the last is signed.
 
 import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -105,6 +109,7 @@ export class EntrySignatures {
    * hash is the `previous` field of a later entry by the same signer.
    */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
+    // We go backwards, so that each entry is seen after the one that may cover it.
     const covered = new Set<string>()
     const checks = entries.toReversed().map((entry) => {
       const isCovered = covered.has(`${entry.signer} ${toBase64url(entry.hash)}`)
@@ -151,6 +156,9 @@ export class EntrySignatures {
     return this.#hasEnvelopes(entry, missing)
   }
 
+  /**
+   * Resolves to true if the entry carries exactly the envelopes whose hash the roster has signed.
+   */
   async #hasEnvelopes(
     { envelopes }: LogEntry,
     locations: readonly EnvelopeLocation[],
@@ -210,6 +218,7 @@ export class EntrySignatures {
       case 'create':
         return equalBytes(await documentId(hash, added.id, proof), this.#id)
 
+      // The admin has made these keys itself, so there is nobody else who could sign them.
       case 'invite':
       case 'group':
         return true
@@ -218,6 +227,7 @@ export class EntrySignatures {
         return this.#ownsSealingKey(added, proof)
 
       default: {
+        // In `join` and `replace`, the new member has signed the rest of the body (see `joinBody`).
         const claim = entry.body.subarray(0, -proof.length)
         const context = proofContext(entry.kind)
         return signatures.verify(added.signingKey, context, proofMessage(entry, claim), proof)

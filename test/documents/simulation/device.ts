@@ -2,10 +2,10 @@
 
 import * as Y from 'yjs'
 import type { Storage } from '../../../client/core/identity/storage.ts'
-import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
-import type { DocumentAccess } from '../../../client/documents/membership.ts'
+import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import type { SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ScheduledEvent, World } from '../../sim/simulator.ts'

@@ -1,9 +1,9 @@
 // A simulated document with its edge and its first admin, and the steps that schedules and tests
 // share.
 
-import type { RosterTask } from '../../../client/documents/log-sync.ts'
-import type { DocumentAccess } from '../../../client/documents/membership.ts'
+import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
+import type { RosterTask } from '../../../client/documents/sync-types.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { type MemberKeys, memberKeys } from '../../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../../protocol/documents/crypto/signatures.ts'

@@ -1,8 +1,9 @@
 // The edge of a simulated document: the real log server, with storage and sockets that can fail or
 // misbehave.
 
-import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
-import { type LogClient, LogServer } from '../../../durable-objects/documents/log-server.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
+import type { LogClient } from '../../../durable-objects/documents/log-client.ts'
+import { LogServer } from '../../../durable-objects/documents/log-server.ts'
 import type { Rows } from '../../../durable-objects/documents/log-store.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { parseDocumentFrame } from '../../../protocol/documents/frames.ts'

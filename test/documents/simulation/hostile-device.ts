@@ -2,10 +2,10 @@
 // appends garbage or an edit that breaks Yjs.
 
 import * as Y from 'yjs'
+import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import { LogConnection } from '../../../client/documents/log-connection.ts'
-import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
-import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
 import { blobBody, type LogEntry } from '../../../protocol/documents/entry.ts'
 import { type Environment, SimulatedDevice, type SimulatedTab } from './device.ts'
 

@@ -1,6 +1,6 @@
 // A simulated room's document. Its first admin stands in for the application's server.
 
-import type { GroupAccess } from '../../../client/documents/membership.ts'
+import type { GroupAccess } from '../../../client/documents/access-types.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

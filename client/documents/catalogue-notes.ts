@@ -1,0 +1,105 @@
+// The *catalogue* is the private document that lists all of the user's other documents. Opening it
+// for every change would be slow, so a device stores each change as a *note*, which catalogue.ts
+// merges later.
+
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { Changes } from '../core/internals.ts'
+import type { DocumentAccess } from './access-types.ts'
+import { FOLDERS } from './storage-keys.ts'
+
+export interface CatalogueNote {
+  readonly name?: string
+  /** The name in the invite URL. Unlike `name`, it never opens the document. */
+  readonly invitedTo?: string
+  /** Set for a password-protected document. */
+  readonly seed?: Uint8Array
+  /** Set for a room's document. */
+  readonly room?: string
+  /** The version of the application's data model with which it was last opened. */
+  readonly schema: number
+  readonly bytes: number
+  readonly openedAtMs: number
+  /** True once a device has learned that the identity is no longer a member. */
+  readonly isRemoved?: boolean
+  /**
+   * True once a device has reported a deletion. That is no proof, so it only unlists the document
+   * on devices that have no copy.
+   */
+  readonly isDeleted?: boolean
+  /** When a device first saw the deletion. */
+  readonly deletedAtMs?: number
+  /** The id of the user who has added this one to the document. */
+  readonly sharedBy?: string
+  /** True for a share that was moved to a new identity, until the user opens it. */
+  readonly isUnopened?: boolean
+  /**
+   * True if the application keeps the document out of its lists. It is still synced in the
+   * background, and moved to a new identity.
+   */
+  readonly isUnlisted?: boolean
+}
+
+export class CatalogueNotes {
+  /** Called when a note has been stored. */
+  readonly listeners = new Set<() => void>()
+  readonly #host: FeatureHost
+  /** The rows of notes that the device has not stored yet. */
+  readonly #unstoredNotes = new Map<string, Uint8Array>()
+
+  constructor(host: FeatureHost) {
+    this.#host = host
+  }
+
+  /**
+   * Records that a document was opened, or what has become of it. This needs neither the network
+   * nor a lock.
+   */
+  add(
+    { id }: Pick<DocumentAccess, 'id'>,
+    { name, invitedTo, ...note }: Partial<CatalogueNote>,
+  ): void {
+    const idText = toBase64url(id)
+    const rows = this.#unstoredNotes
+    const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
+    rows.set(key, encodeCbor([note], 'note'))
+
+    // A name has its own row, or opening the document again by its plain URL would overwrite it.
+    if (name) {
+      rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
+    }
+
+    if (invitedTo) {
+      rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
+    }
+
+    if (note.seed) {
+      rows.set(FOLDERS.seed + idText, note.seed)
+    }
+
+    this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))
+  }
+
+  /**
+   * Commits changes together with the notes that are not stored yet. The background sync finds
+   * edits only in listed documents, so an edit is never stored without the notes that came before
+   * it.
+   */
+  async commitWithNotes(changes: Changes): Promise<void> {
+    const notes = [...this.#unstoredNotes]
+    await this.#host.storage.commit(new Map([...notes, ...changes]))
+
+    const stored = notes.filter(([key, note]) => this.#unstoredNotes.get(key) === note)
+    for (const [key] of stored) {
+      this.#unstoredNotes.delete(key)
+    }
+
+    if (stored.length > 0) {
+      for (const listener of this.listeners) {
+        listener()
+      }
+    }
+  }
+}

@@ -1,0 +1,43 @@
+// The keys under which a device stores its documents.
+//
+// The *roster* is the document's signed list of members and invitations, with a *slot* for each.
+// The *catalogue* is the private document that lists all of the user's other documents.
+
+/** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
+export const FOLDERS = {
+  roster: 'roster/',
+  /** The hash of the newest roster entry that the edge has confirmed. */
+  confirmed: 'confirmed/',
+  /** This client's last known role, for a page that cannot yet derive it from the roster. */
+  role: 'role/',
+  /** The id of a document. This prefix is followed by a hash of how it was opened. */
+  shortcut: 'shortcut/',
+  log: 'log/',
+  pending: 'pending/',
+  /**
+   * The seed of a password-protected document, so that its URL alone can open it on this device.
+   */
+  seed: 'seed/',
+  /** The id and the key of a room's document. This prefix is followed by the room's name. */
+  roomKey: 'roomKey/',
+  /** At the application's server, how many of a room's documents have been deleted for good. */
+  successor: 'roomSuccessor/',
+  /**
+   * Notes waiting to be merged into the catalogue, one for each day on which the document was
+   * opened.
+   */
+  opened: 'opened/',
+  /** The date on which the edge last answered this device about the document. */
+  checked: 'checked/',
+  /** Marks a deleted document, so that opening its name does not create it again. */
+  deleted: 'deleted/',
+} as const
+
+/**
+ * This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced
+ * another.
+ */
+export const SUCCESSOR = 'successor/'
+
+/** The value of a row that matters only because it exists. */
+export const MARK = Uint8Array.of(1)

@@ -1,0 +1,65 @@
+// Deletes from the copies of documents that this device has stored. storage-keys.ts lists the
+// folders, which are prefixes of the storage keys.
+
+import type { Storage } from '../core/index.ts'
+import { shortcutsTo } from './shortcuts.ts'
+import { FOLDERS, MARK } from './storage-keys.ts'
+
+/** Resolves to the changes that delete all of a document's rows in these folders. */
+export async function listDeletions(
+  storage: Storage,
+  id: string,
+  folders: string[],
+): Promise<Map<string, Uint8Array | undefined>> {
+  const rows = await Promise.all(folders.map((folder) => storage.list(`${folder}${id}/`)))
+  return new Map(rows.flat().map(([key]) => [key, undefined]))
+}
+
+/** Deletes a document's rows in these folders and its small records, and marks it as deleted. */
+export async function eraseStoredCopy(
+  storage: Storage,
+  id: string,
+  folders: string[],
+): Promise<void> {
+  const changes = await listDeletions(storage, id, folders)
+  for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role]) {
+    changes.set(folder + id, undefined)
+  }
+
+  for (const key of await shortcutsTo(storage, id)) {
+    changes.set(key, undefined)
+  }
+
+  changes.set(FOLDERS.deleted + id, MARK)
+  await storage.commit(changes)
+}
+
+/**
+ * Frees storage by deleting the logs that can be downloaded again: those of documents that are not
+ * in use and have no unsent edits. Resolves to true if it deleted anything.
+ */
+export async function deleteUnusedLogs(
+  storage: Storage,
+  isInUse: (id: string) => boolean,
+): Promise<boolean> {
+  const listIds = async (folder: string) => {
+    const rows = await storage.list(folder)
+    return new Set(rows.map(([key]) => key.split('/')[1] ?? ''))
+  }
+
+  const unsent = await listIds(FOLDERS.pending)
+  const ids = await listIds(FOLDERS.roster)
+  let hasDeleted = false
+
+  for (const id of ids) {
+    if (unsent.has(id) || isInUse(id)) {
+      continue
+    }
+
+    const rows = await listDeletions(storage, id, [FOLDERS.log])
+    await storage.commit(rows)
+    hasDeleted ||= rows.size > 0
+  }
+
+  return hasDeleted
+}

@@ -1,0 +1,68 @@
+// Turns the failures of syncing a document into the problems and errors that the application sees.
+
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { RequestResult } from '../../protocol/documents/frames.ts'
+import { SyncFailure } from './log-connection.ts'
+import type { DocumentProblem } from './problems.ts'
+import type { Refusal } from './sync-types.ts'
+
+/** What the application is told when the edge refuses an entry. */
+export const PROBLEM_BY_RESULT: Partial<
+  Record<RequestResult, Exclude<DocumentProblem, 'refused'>>
+> = {
+  'over-quota': 'too-large',
+  quota: 'quota',
+  'not-allowed': 'read-only',
+}
+
+export function toProblem(error: unknown): DocumentProblem | undefined {
+  if (error instanceof SyncFailure) {
+    return error.problem
+  }
+
+  if (!(error instanceof WireError)) {
+    return 'internal'
+  }
+
+  return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
+}
+
+export function missingKeysRefusal(): Refusal {
+  const message = "the edge sent the roster without this member's keys"
+  const hint = 'They come back when a member who has them opens the document.'
+  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
+}
+
+export function deniedKeyRefusal(): Refusal {
+  const message = "the edge denies the key that the application's server has for this room"
+  const hint = 'After a restore from a backup, this ends when a writer opens the document.'
+  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
+}
+
+export function replacedRefusal(): Refusal {
+  const error = new WaypostError(
+    'identity-conflict',
+    'this membership has moved to another identity',
+    {
+      reason: 'identity-replaced',
+      hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
+    },
+  )
+
+  return { error, isPermanent: false }
+}
+
+export function refusedChangeError(result: RequestResult): WaypostError {
+  if (result === 'quota') {
+    return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
+  }
+
+  if (result === 'over-quota') {
+    return new WaypostError('too-large', 'the document is full', {
+      hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
+    })
+  }
+
+  return new WaypostError('not-allowed', 'the edge refused the change')
+}

@@ -1,0 +1,72 @@
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
+import type { DocumentFrame } from '../../protocol/documents/frames.ts'
+import type { Time } from '../core/internals.ts'
+import type { DeviceLog } from './device-log.ts'
+import type { Membership } from './membership.ts'
+
+export interface Refusal {
+  readonly error: WaypostError
+  /**
+   * False if a later socket may be accepted, for instance because the document has too many sockets
+   * now.
+   */
+  readonly isPermanent: boolean
+  /** True if the edge has banned this peer, which says nothing about the document. */
+  readonly isBan?: boolean
+}
+
+export interface SocketListener {
+  /** Called on every connection attempt. Returns the first frame to send. */
+  connecting(): Uint8Array
+  received(frame: DocumentFrame): void
+  /** Called when the connection is lost. After a refusal, the socket does not reconnect. */
+  lost(refusal?: Refusal): void
+}
+
+/** A socket to the log that reconnects automatically. */
+export interface LogSocket {
+  /** Why the socket is not connected, if known. */
+  readonly cause?: unknown
+  send(frame: Uint8Array, responseBytes?: number): void
+  close(): void
+}
+
+/** The services that syncing needs. The platform provides them, or the simulator does in tests. */
+export interface SyncPorts {
+  readonly suite: Suite
+  readonly time: Time
+  /** Returns the current date, which is used to expire invitations. */
+  dateMs(): number
+  connect(listener: SocketListener): LogSocket
+  /** Called when one of the application's observers throws, or on an internal error. */
+  failed(error: unknown): void
+}
+
+export interface LogSyncOptions extends SyncPorts {
+  readonly schema: number
+  readonly membership: Membership
+  readonly device: DeviceLog
+  readonly appends: AppendSchedule
+  /** Returns the content of the Y.Doc that is not in the log yet. */
+  difference(): Uint8Array | undefined
+  apply(updates: Uint8Array[]): void
+  /** Receives the live frames: edits, presence, and other clients joining or leaving. */
+  live(frame: DocumentFrame): void
+  /** Called when the edge becomes unreachable or refuses this client. */
+  lost(): void
+  /**
+   * Called when peers turn out to have sent false roster entries, and again when the edge's roster
+   * has been read.
+   */
+  conflictChanged(hasConflict: boolean): void
+  changed(): void
+}
+
+/** A membership change that the application is waiting for. */
+export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
+  /** Builds the roster entry, or resolves to undefined if the roster already has the change. */
+  build(): Promise<LogEntry | undefined>
+}

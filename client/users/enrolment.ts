@@ -1,0 +1,316 @@
+// Enrols this client in the user directory of each of its edges. That records the device, and which
+// user its identity belongs to.
+//
+// The first `connect()` on a device waits for the enrolment, so that a device with the wrong
+// identity fails before the application shows empty documents. Later ones resolve from storage, and
+// the enrolment is confirmed in the background once the client is online.
+
+import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { EnrolRequest, UserEntry } from '../../protocol/users/directory.ts'
+import { checkOptions, type EdgeAccess, type FeatureHost } from '../core/index.ts'
+import { getAccount, getEdges, hasFeature } from '../core/internals.ts'
+import type { Pins } from './pins.ts'
+import { request } from './requests.ts'
+import { publishedKeys } from './sealing-key.ts'
+
+/**
+ * How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes
+ * the client instead.
+ */
+const ENROL_WAIT_MS = 10_000
+
+const RETRY_MS = 1_000
+
+const RETRY_MAX_MS = 60_000
+
+/**
+ * The edge's answer to an enrolment. `user` is absent on an open edge, or if the token names no
+ * user.
+ */
+interface Enrolment {
+  readonly user?: Omit<UserEntry, 'tokensFromMs'>
+}
+
+/** What enrolling needs from users.ts. */
+interface UsersPort {
+  /** The keys that this device has recorded for users, including its own. */
+  readonly pins: Pins
+  deviceId(): Promise<PeerId>
+  deviceCredentials(): Promise<DeviceCredentials>
+  closeIfFatal(error: unknown): void
+}
+
+export class Enroller {
+  readonly #host: FeatureHost
+  readonly #users: UsersPort
+  #user: Enrolment['user']
+  /** The edges at which the enrolment has succeeded, or is under way. */
+  readonly #attempts = new Map<EdgeAccess, Promise<void>>()
+  /** The edges at which the enrolment has succeeded at least once. */
+  readonly #enrolledAt = new WeakSet<EdgeAccess>()
+  readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
+
+  constructor(host: FeatureHost, users: UsersPort) {
+    this.#host = host
+    this.#users = users
+  }
+
+  /** This client's own entry in the directory, once it has one. */
+  get user(): Enrolment['user'] {
+    return this.#user
+  }
+
+  cancelRetries(): void {
+    this.#retries.forEach(clearTimeout)
+  }
+
+  /**
+   * Reads the stored enrolment, and resolves when `connect()` may. It waits for the edge only on
+   * the first connection, or for a replacement of the identity.
+   */
+  async start(): Promise<void> {
+    const account = getAccount(this.#host)
+    const edges = getEdges(this.#host)
+    checkOptions('connect: replace', account.replace, ['identity', 'note'])
+
+    const [isRemoved, stored] = await Promise.all([
+      this.#read('removed'),
+      this.#read<Enrolment>('enrolment'),
+      this.#users.pins.open(),
+    ])
+
+    if (isRemoved && account.login === undefined) {
+      throw identityError('device-removed', 'this device has been removed')
+    }
+
+    if (account.login !== undefined) {
+      this.#users.pins.setOwnUser({ userId: account.login.userId, previousIds: [] })
+    }
+
+    this.#setOwnUser(stored?.user)
+
+    edges.on('online', (isOnline) => {
+      if (isOnline) {
+        this.#enrolAtRemainingEdges()
+      }
+    })
+
+    if (!hasFeature(this.#host, 'mail')) {
+      edges.on('accessInDoubt', () => this.#enrolAgain())
+    }
+
+    const isFirstConnect = stored === undefined && account.hasToken
+    if (isFirstConnect || account.replace !== undefined) {
+      await this.#enrolBeforeConnecting()
+    }
+  }
+
+  /** Enrols now if that has not succeeded yet, and rejects with the edge's refusal. */
+  async requireEnrolment(): Promise<void> {
+    if (this.#user === undefined) {
+      const { edge } = this.#host
+      this.#attempts.delete(edge)
+      await this.#enrolOnce(edge, { withNewToken: true })
+    }
+  }
+
+  async #enrolBeforeConnecting(): Promise<void> {
+    const account = getAccount(this.#host)
+    const edges = getEdges(this.#host)
+    const attempts = edges.configured.map((edge) => this.#enrolOnce(edge, { withNewToken: false }))
+
+    // One edge is enough, so that an application can start while another one is down. `first`
+    // resolves with the first success, or with a refusal that retrying cannot change.
+    const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
+    const ignore = () => undefined
+
+    // A replacement must not seem to have succeeded when it has not. Any other failure is retried
+    // once the client is online.
+    const refusal = account.replace
+      ? await first.catch(() => attempts[0])
+      : await withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore)
+    if (refusal) {
+      throw refusal
+    }
+
+    if (account.replace && this.#user === undefined) {
+      const message = '`replace` needs a closed edge, and a token with a `userId`'
+      throw new WaypostError('not-allowed', message)
+    }
+
+    // Some attempts may still be under way, and must be retried if they fail.
+    for (const edge of edges.configured) {
+      if (this.#attempts.has(edge)) {
+        this.#enrolInBackground(edge)
+      }
+    }
+  }
+
+  #enrolAtRemainingEdges(): void {
+    for (const edge of getEdges(this.#host).configured) {
+      if (!this.#attempts.has(edge)) {
+        this.#enrolInBackground(edge)
+      }
+    }
+  }
+
+  /**
+   * A mailbox is told when its device has been removed or its identity replaced. A client without
+   * one has to ask whether it may go on.
+   */
+  #enrolAgain(): void {
+    if (this.#user === undefined) {
+      return
+    }
+
+    for (const edge of getEdges(this.#host).configured) {
+      this.#attempts.delete(edge)
+      this.#enrolInBackground(edge)
+    }
+  }
+
+  /** Enrols in the background, and retries until that succeeds or is refused for good. */
+  #enrolInBackground(edge: EdgeAccess, failures = 0): void {
+    const { signal, report } = this.#host
+    this.#enrolOnce(edge, { withNewToken: failures > 0 }).catch((error) => {
+      this.#users.closeIfFatal(error)
+      report.failure('enrolling')(error)
+
+      if (signal.aborted || error.code === 'not-allowed') {
+        return
+      }
+
+      clearTimeout(this.#retries.get(edge))
+
+      const delayMs = backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
+      const timer = setTimeout(() => this.#enrolInBackground(edge, failures + 1), delayMs)
+      this.#retries.set(edge, timer)
+    })
+  }
+
+  /** Starts an enrolment, unless one has succeeded or is under way at this edge. */
+  #enrolOnce(edge: EdgeAccess, options: { readonly withNewToken: boolean }): Promise<void> {
+    const attempt =
+      this.#attempts.get(edge) ??
+      this.#sendEnrolment(edge, options).catch((error) => this.#retryAfterOtherEdges(edge, error))
+    this.#attempts.set(edge, attempt)
+    attempt.catch(() => this.#attempts.delete(edge))
+
+    return attempt
+  }
+
+  /**
+   * An edge that has missed a replacement reports a conflict. It accepts the identity once another
+   * edge has told us whom it replaced.
+   */
+  async #retryAfterOtherEdges(edge: EdgeAccess, error: WaypostError): Promise<void> {
+    const others = getEdges(this.#host).configured.filter((other) => other !== edge)
+    if (error.cause !== 'identity-conflict' || others.length === 0) {
+      throw error
+    }
+
+    await Promise.allSettled(others.map((other) => this.#sendEnrolment(other)))
+    await this.#sendEnrolment(edge)
+  }
+
+  async #sendEnrolment(edge: EdgeAccess, { withNewToken = false } = {}): Promise<void> {
+    const { hasToken } = getAccount(this.#host)
+
+    // Replacing again could undo a later replacement by another device.
+    const replace = this.#enrolledAt.has(edge) ? undefined : getAccount(this.#host).replace
+
+    // An open edge has no directory.
+    if (!hasToken) {
+      const info = await edge.info()
+      if (info?.isClosed === false) {
+        return
+      }
+    }
+
+    const body: EnrolRequest = {
+      device: await this.#users.deviceId(),
+      keys: await publishedKeys(this.#host),
+      replaces: replace?.identity ? 'any' : (this.#user?.previousIds ?? []),
+      note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
+    }
+
+    const headers = deviceHeaders(await this.#users.deviceCredentials())
+    const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
+
+    const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
+    if (user !== undefined) {
+      this.#checkOwnUser(user.userId)
+
+      // An edge that has missed a replacement knows fewer identities than we do.
+      if (user.previousIds.length >= (this.#user?.previousIds.length ?? 0)) {
+        this.#setOwnUser(user)
+      }
+    }
+
+    this.#enrolledAt.add(edge)
+    await this.#write({ enrolment: { user: this.#user } })
+  }
+
+  /**
+   * Throws unless the edge names the user that we expect or, at first, any that we have not
+   * verified. By renaming our user, an edge could unpin it, or hide the pin of a verified user.
+   */
+  #checkOwnUser(userId: string): void {
+    const expected = this.#user?.userId ?? getAccount(this.#host).login?.userId
+    const isVerifiedUser = this.#users.pins.table.get(userId)?.isVerified === true
+    const isPossible = expected === undefined ? !isVerifiedUser : expected === userId
+    if (!isPossible) {
+      throw new WaypostError('identity-conflict', `this identity is not that of '${userId}'`, {
+        hint: "Name the identity after the user's id, and give each user another secret.",
+      })
+    }
+  }
+
+  #setOwnUser(user: Enrolment['user']): void {
+    this.#user = user
+    getAccount(this.#host).setUserId(user?.userId)
+
+    if (user !== undefined) {
+      this.#users.pins.setOwnUser(user)
+    }
+  }
+
+  /** Stores that this device has been removed, which `start` checks. */
+  storeRemoval(): Promise<void> {
+    return this.#write({ removed: true })
+  }
+
+  async #read<Value>(key: string): Promise<Value | undefined> {
+    const bytes = await this.#host.storage.get(key)
+    return bytes && JSON.parse(new TextDecoder().decode(bytes))
+  }
+
+  #write(values: Readonly<Record<string, unknown>>): Promise<void> {
+    const entries = Object.entries(values).map(
+      ([key, value]) => [key, utf8(JSON.stringify(value))] as const,
+    )
+    return this.#host.storage.commit(new Map(entries))
+  }
+}
+
+/** True for the refusals after which this client must not go on. */
+export function isFatal(error: unknown): error is WaypostError {
+  const fatal = ['identity-conflict', 'identity-replaced', 'device-removed', 'too-many-devices']
+  return error instanceof WaypostError && fatal.includes(error.reason ?? error.code)
+}
+
+/** Returns a refusal that `connect()` must report, and rethrows a failure that may pass. */
+function returnIfFinal(error: WaypostError): WaypostError {
+  if (error.cause === 'token-stale' || isFatal(error)) {
+    return error
+  }
+
+  throw error
+}

@@ -1,0 +1,124 @@
+// Decides who a caller of a document's log is, and what it may do.
+//
+// The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
+// caller names its slot by presenting an *access key*, whose hash the slot contains.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import type { Denial } from '../../protocol/documents/frames.ts'
+import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import { type Caller, type KeyStanding, type LogClient, lacksRight } from './log-client.ts'
+import type { LogStore } from './log-store.ts'
+
+export function isDenial(outcome: RosterSlot | Denial): outcome is Denial {
+  return typeof outcome === 'string'
+}
+
+interface AccessOptions {
+  readonly suite: PlatformSuite
+  nowMs(): number
+}
+
+export class LogAccess {
+  readonly #log: LogStore
+  readonly #options: AccessOptions
+
+  constructor(log: LogStore, options: AccessOptions) {
+    this.#log = log
+    this.#options = options
+  }
+
+  /**
+   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
+   * added for the caller's peer id.
+   */
+  async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
+    const hash = await this.#options.suite.hash.sha256(accessKey)
+    const { slots, version } = this.#log.roster
+    const own = slots.filter(
+      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
+    )
+
+    const current = own.findLast((slot) => slot.until > version && !this.hasExpired(slot))
+    return current ?? this.explainDenial(own.at(-1))
+  }
+
+  /** For requests that do not come over a socket. */
+  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+    const slot = await this.authenticate(accessKey, caller)
+    return !isDenial(slot) && this.hasContentFor(slot) && slot.role !== 'read'
+  }
+
+  /**
+   * Finds the caller's slot. A removed device still has its user's keys, and its thief may have an
+   * account of its own. So on an edge with logins, a member's keys work only with a token of that
+   * member's user. `checkedSlot` is a slot for which this socket has already passed that check.
+   */
+  async authenticate(
+    accessKey: Uint8Array,
+    caller: Caller,
+    checkedSlot?: number,
+  ): Promise<RosterSlot | Denial> {
+    const slot = await this.findSlot(accessKey, caller.peer?.())
+    if (isDenial(slot) || slot.number === checkedSlot) {
+      return slot
+    }
+
+    const standing = await this.standingOf(slot, caller)
+    return standing === 'usable' ? slot : 'unknown'
+  }
+
+  /**
+   * Only the key of another identity than the caller's needs a lookup. The keys of a password, a
+   * group or an invitation belong to no user.
+   */
+  async standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
+    const isPassword = slot.number === 0 && slot.role !== 'admin'
+    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
+    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
+      return 'usable'
+    }
+
+    const standing = await caller.standingOf?.(slot.id)
+    return standing ?? 'usable'
+  }
+
+  explainDenial(ended: RosterSlot | undefined): Denial {
+    if (ended === undefined) {
+      return 'unknown'
+    }
+
+    return this.#log.roster.successorOf(ended) ? 'replaced' : 'removed'
+  }
+
+  /** Returns the socket's slot, if it may see the content. */
+  findMember({ record }: LogClient): RosterSlot | undefined {
+    const slot = record.slot === undefined ? undefined : this.#log.roster.slots[record.slot]
+    return slot && this.hasContentFor(slot) ? slot : undefined
+  }
+
+  /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
+  hasContentFor({ invitation }: RosterSlot): boolean {
+    return invitation === undefined && !this.#log.roster.isDeleted
+  }
+
+  isAdmin(client: LogClient): boolean {
+    return this.findMember(client)?.role === 'admin'
+  }
+
+  mayWrite(client: LogClient): boolean {
+    const role = this.findMember(client)?.role ?? 'read'
+    return role !== 'read' && !lacksRight(client, 'send')
+  }
+
+  /** Only invitations expire. Their time counts from when the edge stored them. */
+  hasExpired(slot: RosterSlot | undefined): boolean {
+    if (slot?.invitation === undefined) {
+      return false
+    }
+
+    return this.#options.nowMs() > this.#log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
+  }
+}

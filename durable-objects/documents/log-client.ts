@@ -1,0 +1,73 @@
+// One socket of a document, as log-server.ts sees it. The Durable Object implements this interface,
+// and so does the simulator, which leaves out the optional parts.
+//
+// A *slot* is a member's place in the document's signed list of members, the *roster*.
+
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
+import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import type { Sender } from '../../protocol/documents/frames.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+
+/** The state of a socket that survives hibernation. */
+export interface SocketRecord {
+  /** A random number that names this socket in the frames that the others get. */
+  readonly address: number
+  /** The document's id. */
+  readonly id: Uint8Array
+  /** The socket's slot in the roster, after a valid `read`. */
+  slot?: number | undefined
+  /** True while the socket has read the whole log. New entries are pushed to such sockets. */
+  isCurrent?: boolean
+  /**
+   * True once the socket has caught up for the first time. Live frames are relayed to such sockets.
+   */
+  isPresent?: boolean
+  /** True if this socket has uploaded the first entry, and so may be restoring lost data. */
+  hasCreated?: boolean
+}
+
+/**
+ * How an identity's key relates to a socket's user. It is `foreign` if it belongs to another user,
+ * and `exposed` if that user has also removed a device that has it, or has replaced it.
+ */
+export type KeyStanding = 'usable' | 'foreign' | 'exposed'
+
+export interface LogClient {
+  readonly record: SocketRecord
+  /** The rights that the user's token lacks, as bits of `DENIED`. */
+  denied(): number
+  send(frame: Uint8Array): void
+  /** Stores the changes to `record`. */
+  save(): void
+  close(refusal: RefusalCode): void
+  /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
+  pay?(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
+  /** Resolves to false, and closes the socket, if its user may have lost access. */
+  confirmAccess?(): Promise<boolean>
+  standingOf?(id: Uint8Array): Promise<KeyStanding>
+  /** The account whose storage budget this socket's writes count against. */
+  payer?(): Payer
+  /** The peer id that the socket's pass proves. */
+  peer?(): Uint8Array | undefined
+  /** The peer and the user that the other members see. */
+  sender(): Sender
+  /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
+  release?(bytes: number): void
+}
+
+/** What we know about a request that may not have come over a socket. */
+export type Caller = Pick<LogClient, 'peer' | 'standingOf'>
+
+export function lacksRight(client: LogClient, right: 'send' | 'presence'): boolean {
+  return (client.denied() & DENIED[right]) !== 0
+}
+
+/**
+ * In a room's document, the role follows the token. A client opens it with a stored key, so this is
+ * how it learns that it must ask for another.
+ */
+export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
+  const maySend = !lacksRight(client, 'send')
+  return isGroup === true && maySend !== (role === 'write')
+}

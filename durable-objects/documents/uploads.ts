@@ -1,0 +1,78 @@
+// Collects the parts of a *blob*, which is an edit or a snapshot too large for one frame. A client
+// uploads the parts in order, and then appends the signed entry that names the blob's hash. Until
+// then the parts are only in memory.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import { blobOf, type LogEntry } from '../../protocol/documents/entry.ts'
+import type { RequestResult } from '../../protocol/documents/frames.ts'
+import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { LogClient } from './log-client.ts'
+
+/**
+ * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum
+ * size. Above this limit, the upload that has been idle longest is dropped.
+ */
+const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
+
+/**
+ * Uploads in progress. The map is global because all documents in an isolate share its memory
+ * limit.
+ */
+const uploads = new Map<LogClient, Uint8Array[]>()
+
+/** Part 0 starts a new upload. A part that is out of order ends the upload with `stale`. */
+export function addUploadPart(client: LogClient, index: number, part: Uint8Array): RequestResult {
+  const parts = index === 0 ? [] : (uploads.get(client) ?? [])
+  uploads.delete(client)
+
+  const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
+  if (!isNext || part.length > CHUNK_BYTES) {
+    return 'stale'
+  }
+
+  uploads.set(client, [...parts, part.slice()])
+
+  dropOldestUploads()
+
+  return 'ok'
+}
+
+export function uploadedParts(client: LogClient): Uint8Array[] {
+  return uploads.get(client) ?? []
+}
+
+export function dropUpload(client: LogClient): void {
+  uploads.delete(client)
+}
+
+/** Resolves to true if the parts make up exactly the blob that the entry names. */
+export async function isBlobOf(
+  suite: PlatformSuite,
+  entry: LogEntry,
+  parts: readonly Uint8Array[],
+): Promise<boolean> {
+  const { hash, length } = blobOf(entry)
+  const hasRightLength = (part: Uint8Array, index: number) =>
+    part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES)
+
+  const hasAllParts = parts.length === Math.ceil(length / CHUNK_BYTES)
+  if (length > BLOB_BYTES_MAX || !hasAllParts || !parts.every(hasRightLength)) {
+    return false
+  }
+
+  return equalBytes(await suite.hash.sha256(...parts), hash)
+}
+
+function dropOldestUploads(): void {
+  let partCount = [...uploads.values()].flat().length
+
+  for (const [client, parts] of uploads) {
+    if (partCount <= UPLOAD_PARTS_MAX) {
+      break
+    }
+
+    uploads.delete(client)
+    partCount -= parts.length
+  }
+}
