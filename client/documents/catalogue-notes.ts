@@ -1,6 +1,5 @@
-// The *catalogue* is the private document that lists all of the user's other documents. Opening it
-// for every change would be slow, so a device stores each change as a *note*, which catalogue.ts
-// merges later.
+// The *catalogue* is the private document that lists all of the user's other documents. A device
+// does not open it for every change, but stores a *note*, which catalogue.ts merges later.
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -47,7 +47,7 @@ const DOWNLOADS: readonly DocumentFrame['kind'][] = [
 type SendFrame = (frame: Uint8Array, responseBytes?: number) => void
 
 interface AppendOptions {
-  readonly blob?: Uint8Array
+  readonly blob?: Uint8Array | undefined
   /** The first seq that we have not read. The edge refuses a removal if its log has that entry. */
   readonly unreadSeq?: number
   /** Lets other requests run between the steps of an upload. */

@@ -44,19 +44,7 @@ export async function joinMemberRoom(
   // True while we are disconnected from the room ourselves.
   let isInterrupted = false
 
-  const dropDepartedPeers = () => {
-    for (const endpoint of departed.values()) {
-      const link = getLinks(host).find(endpoint)
-      const isEdgeOpen = endpoint.access === undefined
-      const mayOnlyHaveLostEdge = isInterrupted || isEdgeOpen
-      if (link?.isReachable && mayOnlyHaveLostEdge) {
-        continue
-      }
-
-      departed.delete(endpoint.connectionId)
-      changed(endpoint, false)
-    }
-  }
+  const dropDepartedPeers = () => dropUnlessLinked(host, departed, { isInterrupted, changed })
 
   const keepLinkTo = (endpoint: Endpoint): unknown =>
     holder.hold(endpoint, () => room.connect(endpoint))
@@ -125,5 +113,29 @@ export async function joinMemberRoom(
   return () => {
     room.leave()
     holder.close()
+  }
+}
+
+interface DepartureOptions {
+  readonly isInterrupted: boolean
+  changed(endpoint: Endpoint, isMember: boolean): void
+}
+
+/** Stops counting departed peers as members, unless they are linked and may only be offline. */
+function dropUnlessLinked(
+  host: FeatureHost,
+  departed: Map<string, Endpoint>,
+  { isInterrupted, changed }: DepartureOptions,
+): void {
+  for (const endpoint of departed.values()) {
+    const link = getLinks(host).find(endpoint)
+    const isEdgeOpen = endpoint.access === undefined
+    const mayOnlyHaveLostEdge = isInterrupted || isEdgeOpen
+    if (link?.isReachable && mayOnlyHaveLostEdge) {
+      continue
+    }
+
+    departed.delete(endpoint.connectionId)
+    changed(endpoint, false)
   }
 }

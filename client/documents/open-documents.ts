@@ -300,7 +300,7 @@ export class OpenDocuments {
     const { cause } = this.host.signal.reason
     this.unreportedLosses.clear()
 
-    // A sign-out without a reason is the user's own call, which gives the edits up on purpose.
+    // An ordinary sign-out reports no loss. One with a `reason`, such as a removed device, does.
     const hasUserSignedOut = cause?.code === 'signed-out' && cause.reason === undefined
     if (loss === undefined || hasUserSignedOut) {
       return

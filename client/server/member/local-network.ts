@@ -46,7 +46,7 @@ class LocalSocket {
     upgrade.then(
       ({ webSocket, status }) => {
         if (webSocket) {
-          this.#useSocket(webSocket)
+          this.#attachSocket(webSocket)
         } else {
           this.#closed(ABNORMAL_CLOSURE, `status ${status}`)
         }
@@ -69,7 +69,7 @@ class LocalSocket {
   }
 
   /** Starts to pass on the events of the socket that the upgrade has returned. */
-  #useSocket(socket: WorkerSocket): void {
+  #attachSocket(socket: WorkerSocket): void {
     this.#socket = socket
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', (event) => this.onmessage?.(event))
