@@ -63,7 +63,7 @@ export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.
-export { HandshakeLimit } from './link/handshake-tasks.ts'
+export { HandshakeLimit } from './link/handshake-limit.ts'
 export {
   type Connector,
   DATA_CHANNELS,

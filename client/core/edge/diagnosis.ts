@@ -28,20 +28,24 @@ const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
 /**
  * Probes an edge after a socket has failed. If the edge refuses this client, the refusal is
- * recorded, and if only WebSockets fail, the client switches to HTTP. `isSilent` means that the
- * edge gave no reason for the failure.
+ * recorded, and if only WebSockets fail, the client switches to HTTP. `wasAccepted` means that the
+ * socket had worked before it failed, and `isSilent` that the edge gave no reason for the failure.
  */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
+  // A socket that has worked proves that this is an edge, and that sockets get through.
   if (wasAccepted) {
     return
   }
 
+  // This server has never answered like an edge. Its description shows whether it is one.
   if (!edge.isKnown) {
     await edge.fetchInfo().catch((problem: unknown) => recordRefusal(edge, problem))
   }
 
-  // This request also records why the edge fails, so it is sent on either transport.
-  if (!isSilent || !(await answersHttp(edge))) {
+  // Blocked WebSockets fail without a reason, while HTTP keeps working. The HTTP request also
+  // records why the edge fails, so it is sent even if we already use a tunnel.
+  const hasOnlySocketFailed = isSilent && (await answersHttp(edge))
+  if (!hasOnlySocketFailed) {
     return
   }
 
@@ -81,6 +85,7 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   return !hasAnswered
 }
 
+/** Stops further sockets to this edge, unless the problem is temporary. */
 function recordRefusal(edge: Edge, problem: unknown): void {
   if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code)) {
     edge.refuse(problem)
@@ -105,6 +110,7 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
   const { promise, resolve } = Promise.withResolvers<boolean>()
   try {
     const socket = edge.openWebSocket(url)
+    // The edge sends its refusal as a message, so any message shows that the socket got through.
     socket.onmessage = () => resolve(true)
     socket.onclose = () => resolve(false)
 

@@ -33,6 +33,7 @@ export interface BufferedMessage {
   readonly receivedAtMs: number
 }
 
+/** A socket, with everything that has happened on it before it was adopted. */
 export interface EarlySocket {
   readonly socket: WebSocket
   readonly messages: BufferedMessage[]
@@ -41,15 +42,18 @@ export interface EarlySocket {
 
 export class EarlyJoin {
   readonly edge: Edge
+  /** What this client presents to the other members for the exchange of the room's key. */
   readonly credentials: Uint8Array
+  /** The first message of a handshake, which travels with the join to save a round trip. */
   readonly hello: Promise<Hello>
   /** The pass or the pass request, followed by the token. */
   readonly pass: Promise<string>
   /** True once the socket has been adopted or abandoned. */
   isOver = false
   #opened: EarlySocket | undefined
+  /** The subprotocols with which the socket was opened, joined into one string. */
   #subprotocols = ''
-  #timer: ReturnType<typeof setTimeout> | undefined
+  #abandonTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor(edge: Edge, room: string) {
     const { suite, identity } = edge.client
@@ -82,7 +86,7 @@ export class EarlyJoin {
   /** Leaves the room. Does nothing once the socket has been adopted. */
   abandon(): void {
     this.isOver = true
-    clearTimeout(this.#timer)
+    clearTimeout(this.#abandonTimer)
 
     const socket = this.#opened?.socket
     this.#opened = undefined
@@ -100,16 +104,25 @@ export class EarlyJoin {
     }
 
     const { edge, credentials } = this
-    const { bytes: peer, sessionSecret: session } = edge.client.identity
+    const { identity } = edge.client
+
+    // This is a first join, so there is no earlier position in the room's log to resume from.
     const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
-    const join = { version: WIRE_VERSION, peer, session, hello: hello.m1, stay, metadata: NO_BYTES }
+    const join = {
+      version: WIRE_VERSION,
+      peer: identity.bytes,
+      session: identity.sessionSecret,
+      hello: hello.m1,
+      stay,
+      metadata: NO_BYTES,
+    }
     const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
 
     const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
     const opened: EarlySocket = { socket, messages: [] }
     this.#opened = opened
     this.#subprotocols = subprotocols.join()
-    this.#timer = setTimeout(() => this.abandon(), EARLY_JOIN_WAIT_MS)
+    this.#abandonTimer = setTimeout(() => this.abandon(), EARLY_JOIN_WAIT_MS)
 
     this.#bufferEvents(opened)
   }
@@ -149,6 +162,7 @@ export class EarlyJoins {
     this.#onJoin = onJoin
   }
 
+  /** Starts joining the room, or remembers it for `start` if the identity is not open yet. */
   add(room: string): void {
     if (!this.#isAccepting || this.#byRoom.get(room) !== undefined) {
       return

@@ -35,6 +35,7 @@ export class EdgeClock {
   #offsetMs = wallClockMs() - nowMs()
   /** How far the edge's clock was ahead of the device's clock at the last synchronization. */
   #skewMs = 0
+  /** Undefined until a feature has asked for the edge's time. */
   #ready: Promise<void> | undefined
   #synchronizing: Promise<void> | undefined
 
@@ -44,7 +45,7 @@ export class EdgeClock {
     const stop = watchClock(() => {
       // The edge is contacted only once a feature has asked for its time.
       if (this.#ready === undefined) {
-        this.#apply()
+        this.#setClock()
       } else {
         void this.synchronize()
       }
@@ -100,7 +101,7 @@ export class EdgeClock {
   synchronize(): Promise<void> {
     this.#synchronizing ??= this.#requestTime().then(() => {
       this.#synchronizing = undefined
-      this.#apply()
+      this.#setClock()
     })
 
     return this.#synchronizing
@@ -109,6 +110,7 @@ export class EdgeClock {
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
+    // A cached description has an old time, so we ask again. The first request can be shared.
     const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
 
     // If the request fails, `edge.problem` records the error, and the last known correction still
@@ -119,12 +121,13 @@ export class EdgeClock {
     }
   }
 
+  /** What to add to the device's date: the skew, unless it is too small or too large. */
   get #correctionMs(): number {
     const isCorrected = Math.abs(this.#skewMs) > TOLERANCE_MS && this.problem === undefined
     return isCorrected ? this.#skewMs : 0
   }
 
-  #apply(): void {
+  #setClock(): void {
     this.#offsetMs = wallClockMs() - nowMs() + this.#correctionMs
     for (const handler of this.#handlers) {
       handler()

@@ -45,26 +45,6 @@ export function fetchPath(edge: EdgeAddress, path: string, init: RequestInit): P
   return send(edge.address(path), init)
 }
 
-export interface EdgeInfo {
-  /** True for a closed edge, on which the application decides who is admitted. */
-  readonly isClosed: boolean
-  readonly iceServers: readonly IceServer[]
-  /** True if GET /v1/turn provides additional ICE servers with credentials. */
-  readonly turn: boolean
-  readonly paths: PathInfo
-  readonly attempts: AttemptInfo | undefined
-  /** The interval at which the edge expects link reports, or 0 if reporting is disabled. */
-  readonly reportEveryMs: number
-  /** The fraction of messages in rooms for which the edge wants trace spans. */
-  readonly traceSample?: number
-  /** This client's region, as detected by the edge. Empty if unknown. */
-  readonly region: string
-  /** The URLs of other edges, in order of preference. */
-  readonly others: readonly string[]
-  /** The edge's time when it responded, accurate to one second. */
-  readonly dateMs?: number | undefined
-}
-
 /**
  * Returns a signal that also aborts when the client closes, so that no request keeps a process
  * alive.
@@ -79,6 +59,30 @@ export function untilClosed(
 /** Returns true for HTTP statuses that are worth retrying. */
 export const isTemporaryStatus = (status: number) =>
   status >= 500 || status === 429 || status === 408
+
+// ---- the edge's description ---------------------------------------------------------------------
+
+export interface EdgeInfo {
+  /** True for a closed edge, on which the application decides who is admitted. */
+  readonly isClosed: boolean
+  readonly iceServers: readonly IceServer[]
+  /** True if GET /v1/turn provides additional ICE servers with credentials. */
+  readonly turn: boolean
+  /** The prices of the paths between peers, and a hash that identifies our public address. */
+  readonly paths: PathInfo
+  /** What the client needs to report direct connection attempts, and to skip hopeless ones. */
+  readonly attempts: AttemptInfo | undefined
+  /** The interval at which the edge expects link reports, or 0 if reporting is disabled. */
+  readonly reportEveryMs: number
+  /** The fraction of messages in rooms for which the edge wants trace spans. */
+  readonly traceSample?: number
+  /** This client's region, as detected by the edge. Empty if unknown. */
+  readonly region: string
+  /** The URLs of other edges, in order of preference. */
+  readonly others: readonly string[]
+  /** The edge's time when it responded, accurate to one second. */
+  readonly dateMs?: number | undefined
+}
 
 /**
  * Reads the edge's description, and stores the fallback edges listed in it. Rejects with
@@ -111,6 +115,7 @@ export async function readEdgeInfo(
   const info = parseInfo(body, url)
   edge.client.storage ??= memoryStorage()
 
+  // Failover needs this list when the edge is down, so it must be stored beforehand.
   if (info.others.length > 0) {
     const list = utf8(JSON.stringify(info.others))
     const changes = new Map([[otherEdgesKey(url, network), list]])
@@ -145,72 +150,9 @@ export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
   return isAllowed ? `${origin}/` : undefined
 }
 
-export interface EdgeError {
-  /**
-   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
-   * example.
-   */
-  readonly code: string | undefined
-  readonly message: string | undefined
-  /** 0 if the edge did not specify a delay. */
-  readonly retryAfterMs: number
-}
-
-/** Reads the error from the parsed JSON body of an edge's response. */
-export function edgeErrorOf(body: unknown): EdgeError {
-  const error = (body as { error?: Record<string, unknown> } | null)?.error
-  const { code, message, retryAfterMs } = error ?? {}
-
-  return {
-    code: typeof code === 'string' ? code : undefined,
-    message: typeof message === 'string' ? message : undefined,
-    retryAfterMs: typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0,
-  }
-}
-
-/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
-export function foreignAnswerError(url: URL): WaypostError {
-  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
-    hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
-  })
-}
-
-export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
-  return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
-}
-
-/**
- * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
- * into `not-allowed`.
- */
-export function responseError({ origin }: URL, status: number, text: string): WaypostError {
-  const { code, message } = edgeErrorOf(parseJson(text))
-  const quota = code === 'quota' ? message : quotaProblemOfResponse(status, text)
-  if (quota !== undefined) {
-    return new WaypostError('quota', quota, { cause: 'quota' })
-  }
-
-  const problem = `${origin} answers with status ${status}`
-  if (isTemporaryStatus(status)) {
-    const explanation = message ?? `${problem}; try again later`
-    return refusalError('edge-unreachable', explanation, { cause: code })
-  }
-
-  return refusalError('not-allowed', message ?? problem, { cause: code })
-}
-
-/** Like `edgeErrorOf`, but reads the body from a copy of the response. */
-export async function readEdgeError(response: Response): Promise<EdgeError> {
-  const text = await response
-    .clone()
-    .text()
-    .catch(() => '') // A truncated body is treated as a body without error details.
-
-  return edgeErrorOf(parseJson(text))
-}
-
 const otherEdgesKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
+/** Throws if the body is not the description of an edge that speaks our protocol version. */
 function parseInfo(body: unknown, url: URL): EdgeInfo {
   const {
     version,
@@ -300,5 +242,73 @@ export function mayUseDiscoveredEdges(client: {
   readonly notDirect?: string | undefined
   readonly tokens?: unknown
 }): boolean {
-  return client.notDirect !== 'relay-only' && client.tokens === undefined
+  const hidesAddress = client.notDirect === 'relay-only'
+  return !hidesAddress && client.tokens === undefined
+}
+
+// ---- error responses ----------------------------------------------------------------------------
+
+export interface EdgeError {
+  /**
+   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
+   * example.
+   */
+  readonly code: string | undefined
+  readonly message: string | undefined
+  /** 0 if the edge did not specify a delay. */
+  readonly retryAfterMs: number
+}
+
+/** Reads the error from the parsed JSON body of an edge's response. */
+export function edgeErrorOf(body: unknown): EdgeError {
+  const error = (body as { error?: Record<string, unknown> } | null)?.error
+  const { code, message, retryAfterMs } = error ?? {}
+
+  return {
+    code: typeof code === 'string' ? code : undefined,
+    message: typeof message === 'string' ? message : undefined,
+    retryAfterMs: typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0,
+  }
+}
+
+/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
+export function foreignAnswerError(url: URL): WaypostError {
+  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
+    hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
+  })
+}
+
+export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
+  return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
+}
+
+/**
+ * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
+ * into `not-allowed`.
+ */
+export function responseError({ origin }: URL, status: number, text: string): WaypostError {
+  const { code, message } = edgeErrorOf(parseJson(text))
+  // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
+  const quotaProblem = code === 'quota' ? message : quotaProblemOfResponse(status, text)
+  if (quotaProblem !== undefined) {
+    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
+  }
+
+  const problem = `${origin} answers with status ${status}`
+  if (isTemporaryStatus(status)) {
+    const explanation = message ?? `${problem}; try again later`
+    return refusalError('edge-unreachable', explanation, { cause: code })
+  }
+
+  return refusalError('not-allowed', message ?? problem, { cause: code })
+}
+
+/** Like `edgeErrorOf`, but reads the body from a copy of the response. */
+export async function readEdgeError(response: Response): Promise<EdgeError> {
+  const text = await response
+    .clone()
+    .text()
+    .catch(() => '') // A truncated body is treated as a body without error details.
+
+  return edgeErrorOf(parseJson(text))
 }

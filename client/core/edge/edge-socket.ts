@@ -5,6 +5,10 @@
 // The machine decides when to connect, retry and give up. Each attempt passes through this class in
 // the same order: `obtainPass`, then `open`, then `accepted` once the edge has welcomed the socket.
 // `lost` ends an attempt at any of these steps, and `stop` ends the final attempt.
+//
+// The *pass* is the edge's credential for this client, and the *token* is the application's
+// credential for the user. A *lease* is the time for which a closed edge keeps a socket open
+// without checking the user again. An *early socket* was opened before the core had loaded.
 
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -68,7 +72,8 @@ export class EdgeSocket {
   #closeError: unknown
   /** Cancels the request for a pass and a token. Undefined once that request has succeeded. */
   #admission: AbortController | undefined
-  #renewing = new AbortController()
+  /** Cancels the pending renewal of the lease. */
+  #leaseRenewal = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
   /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
   #accepted: 'current' | 'earlier' | 'none' = 'none'
@@ -88,6 +93,7 @@ export class EdgeSocket {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
 
+    // The rooms of one feature, whose names begin with `waypost/FEATURE`, share a key.
     const { path, room } = options
     if (room === undefined) {
       this.#rejectionKey = path
@@ -99,6 +105,7 @@ export class EdgeSocket {
   /** The most likely reason why the socket is not connected. */
   get cause(): unknown {
     const { edge } = this
+    // A problem with `token()` matters only while we are still waiting for the token.
     const tokenProblem = this.#admission && edge.client.tokens?.problem(this.#options.room)
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
@@ -111,7 +118,7 @@ export class EdgeSocket {
     this.#closeError = error
   }
 
-  /** Opens a socket. The subprotocols carry the hello and the pass. */
+  /** Opens a socket, which the machine knows by its number. The subprotocols carry the pass. */
   open(socket: number, subprotocols: string[]): void {
     const { path, earlyJoin, dispatch } = this.#options
     const url = this.edge.socketAddress(path)
@@ -124,11 +131,12 @@ export class EdgeSocket {
 
     this.#isFirstSocket = false
 
-    const closed = ({ code, reason }: { code: number; reason: string }) => {
+    const onClosed = ({ code, reason }: { code: number; reason: string }) => {
       if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
         this.#closeError = closeError(this.edge, code, reason)
       }
 
+      // Any other close code is an answer from the edge.
       this.#isSilent &&= code === CLOSE_ABNORMAL
       dispatch({ kind: 'socketClosed', socket, code, reason })
     }
@@ -136,6 +144,7 @@ export class EdgeSocket {
     this.#isSilent = true
 
     try {
+      // Prefer the early socket. Otherwise, use the tunnel if the network blocks WebSockets.
       this.#socket =
         early?.socket ??
         this.edge.tunnel?.open(url, subprotocols) ??
@@ -145,14 +154,14 @@ export class EdgeSocket {
       // the machine as a failed connection.
       const problem = `could not open a WebSocket: ${cause}`
       this.#admissionError = new WaypostError('edge-unreachable', problem, { cause })
-      queueMicrotask(() => closed({ code: CLOSE_ABNORMAL, reason: '' }))
+      queueMicrotask(() => onClosed({ code: CLOSE_ABNORMAL, reason: '' }))
       return
     }
 
     const opened = this.#socket
     this.#socket.binaryType = 'arraybuffer'
 
-    const received = (data: string | ArrayBuffer, receivedAtMs?: number) => {
+    const onMessage = (data: string | ArrayBuffer, receivedAtMs?: number) => {
       this.#isSilent = false
 
       if (typeof data !== 'string') {
@@ -163,48 +172,52 @@ export class EdgeSocket {
       dispatch({ kind: 'socketText', socket, text: data })
 
       if (data.startsWith(RENEW_LEASE) && this.#socket === opened) {
-        void this.#renewLease(data, closed)
+        void this.#renewLease(data, onClosed)
       }
     }
 
-    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => received(data)
-    this.#socket.onclose = closed
+    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => onMessage(data)
+    this.#socket.onclose = onClosed
 
     // Replay what the early socket has received so far.
     for (const { data, receivedAtMs } of early?.messages ?? []) {
-      received(data, receivedAtMs)
+      onMessage(data, receivedAtMs)
     }
 
     if (early?.closeEvent !== undefined) {
-      closed(early.closeEvent)
+      onClosed(early.closeEvent)
     }
   }
 
+  /** Handles the edge's message `renew ID DELAY_MS`, which replaces any earlier one. */
   async #renewLease(
     message: string,
-    closed: (event: { code: number; reason: string }) => void,
+    onClosed: (event: { code: number; reason: string }) => void,
   ): Promise<void> {
     const [, , delayMs] = message.split(' ')
-    if (Number(delayMs) === 0) {
+    const isImmediate = Number(delayMs) === 0
+    if (isImmediate) {
       this.#options.edges.events.emit('accessInDoubt')
     }
 
-    this.#renewing.abort()
-    this.#renewing = new AbortController()
+    this.#leaseRenewal.abort()
+    this.#leaseRenewal = new AbortController()
 
-    const { signal } = this.#renewing
+    const { signal } = this.#leaseRenewal
 
     // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
     // the cause.
     const refused = () => {
       this.#close(CLOSE_REVOKED)
-      closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
+      onClosed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
 
     // The download gives up only once the renewal has been cancelled.
-    const code = await loadRequests({ retryWhile: () => !signal.aborted }).catch(() => undefined)
+    const requests = await loadRequests({ retryWhile: () => !signal.aborted }).catch(
+      () => undefined,
+    )
     if (!signal.aborted) {
-      code?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
+      requests?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
     }
   }
 
@@ -227,10 +240,10 @@ export class EdgeSocket {
   /** Called when the edge has accepted the socket. */
   accepted(): void {
     const { edges } = this.#options
-    const before = this.#accepted
+    const previously = this.#accepted
     this.#accepted = 'current'
 
-    if (before !== 'current') {
+    if (previously !== 'current') {
       edges.socketChanged(true)
     }
 
@@ -239,7 +252,8 @@ export class EdgeSocket {
 
     // The edge has admitted the user to a room or topic, so the user may have signed in since an
     // earlier refusal.
-    if (before === 'none' && this.#rejectionKey === undefined) {
+    const isOfApplication = this.#rejectionKey === undefined
+    if (previously === 'none' && isOfApplication) {
       edges.forgetRefusal()
     }
 
@@ -273,6 +287,7 @@ export class EdgeSocket {
       edges.events.emit('wrongUser')
     }
 
+    // Remember the refusal, so that background work of the same kind does not keep trying.
     const key = this.#rejectionKey
     const error = this.#closeError
     if (reason === 'not-allowed' && key !== undefined && error instanceof WaypostError) {
@@ -281,7 +296,7 @@ export class EdgeSocket {
   }
 
   #disconnected(): void {
-    this.#renewing.abort()
+    this.#leaseRenewal.abort()
 
     if (this.#accepted !== 'current') {
       return
@@ -291,6 +306,7 @@ export class EdgeSocket {
     this.#options.edges.socketChanged(false)
   }
 
+  /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
   async #obtainPass(): Promise<void> {
     const { edges, edge = edges.current, room, needsPass, earlyJoin, dispatch } = this.#options
     this.#admission?.abort()
@@ -302,6 +318,7 @@ export class EdgeSocket {
 
     const rejection = edge.rejections.get(this.#rejectionKey ?? '')
     try {
+      // The diagnosis of the last failure may switch to a tunnel, or find that the edge refuses us.
       await edge.diagnosis
 
       if (rejection !== undefined) {
@@ -309,6 +326,7 @@ export class EdgeSocket {
       }
 
       const canUseEarlyPass = earlyJoin?.edge === edge && !earlyJoin.isOver
+      // With `room`, a signed request can stand in for a missing pass.
       const passOptions = needsPass ? { signal } : { room, signal }
       const pass = canUseEarlyPass
         ? await earlyJoin.pass
@@ -345,7 +363,8 @@ export class EdgeSocket {
     // application itself refuses the user.
     const { edges, room } = this.#options
     const hasOtherEdges = edges.status !== undefined
-    return !hasOtherEdges || error === this.edge.client.tokens?.problem(room)
+    const isRefusedByApplication = error === this.edge.client.tokens?.problem(room)
+    return !hasOtherEdges || isRefusedByApplication
   }
 
   #send(message: Uint8Array<ArrayBuffer> | string): void {
@@ -368,6 +387,7 @@ export class EdgeSocket {
   }
 }
 
+/** Returns undefined unless the close code is one of the edge's refusals. */
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
   if (refusal === undefined) {

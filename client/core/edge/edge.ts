@@ -1,4 +1,8 @@
 // Represents one edge: its URL, and the pass that admits this client to it.
+//
+// A *pass* is a credential that the edge issues in exchange for a signed request. The request
+// answers a *challenge*, which may demand proof of work. A *token* comes from the application
+// instead, and says what the user may do.
 
 import {
   PASS_LIFETIME_MS,
@@ -36,6 +40,7 @@ export const loadRequests = (options?: LoadOptions) =>
 
 export interface EdgeClient {
   readonly network: string
+  /** The reason why this client never connects directly, if that is the case. */
   readonly notDirect?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
@@ -117,12 +122,13 @@ export class Edge {
    */
   readonly rejections = new Map<string, WaypostError>()
   client: EdgeClient
+  /** Set by `refuse`. Until it expires, `pass` rejects with its error. */
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #heldPass: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
   #restored: Promise<void> | undefined
-  /** The edge's last challenge, as base64url. The next request for a pass must answer it. */
-  #challenge = ''
+  /** The edge's unanswered challenge, as base64url. The next request for a pass must answer it. */
+  #challenge: string | undefined
 
   constructor(url: URL, client: EdgeClient) {
     this.url = url
@@ -171,6 +177,7 @@ export class Edge {
    * with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
+    // The first call loads the pass that an earlier page has stored.
     this.#restored ??= this.client.passes?.get(this.#storageKey).then((stored) => {
       if (stored !== undefined) {
         this.#setPass(stored)
@@ -210,17 +217,20 @@ export class Edge {
   async signRequest({ room, signal }: PassOptions): Promise<Uint8Array<ArrayBuffer>> {
     const { network, identity, suite } = this.client
     const challenge = this.#challenge
-    this.#challenge = ''
+    this.#challenge = undefined
 
+    // The signature covers the edge, the network and the socket, so it is useless anywhere else.
     const audience = await audienceOf(suite.hash, this.url.origin, network)
     const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
     let answer: ChallengeAnswer | undefined
 
-    if (challenge !== '') {
+    if (challenge) {
       const { answerChallenge } = await loadRequests()
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
 
+    // Without a valid challenge, we generate one. It needs no proof of work, but the edge may
+    // refuse it and send its own.
     answer ??= {
       challenge: makeClientChallenge(Date.now(), suite.random),
       proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES),
@@ -240,9 +250,10 @@ export class Edge {
    * Called when the edge has refused this pass or pass request. The next request must answer
    * `challenge`.
    */
-  refused(pass: string, challenge = ''): void {
+  refused(pass: string, challenge?: string): void {
     this.#challenge = challenge
 
+    // Another socket may have obtained a newer pass in the meantime, which we keep.
     const [passWithoutToken] = pass.split('.')
     if (this.#heldPass?.pass !== passWithoutToken) {
       return
@@ -269,8 +280,8 @@ export class Edge {
   }
 
   /**
-   * The request is sent while the code that reads the answer loads, which saves the first direct
-   * connection a round trip.
+   * Requests the edge's description, bypassing the cache. The request is sent while the code that
+   * reads the answer loads, which saves the first direct connection a round trip.
    */
   async refreshInfo(signal = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
     const { identity, closed = signal } = this.client

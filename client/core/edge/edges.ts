@@ -57,9 +57,11 @@ export class Edges {
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0
+  /** True if the latest change was that a socket closed. */
   #awaitsReconnection = false
+  /** Replaced by `enableFailover`. By default, there is nothing to fail over to. */
   #openFailover: OpenFailover = async () => undefined
-  #starting: Promise<Failover | undefined> | undefined
+  #startingFailover: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
 
   /** `first` is the edge of the first URL, if it has already been used for an early join. */
@@ -72,6 +74,8 @@ export class Edges {
     this.client = { ...client, closed: this.#closing.signal }
     this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge
+
+    // An edge from an early join still has the client without `closed`.
     this.current.client = this.client
   }
 
@@ -104,6 +108,7 @@ export class Edges {
     return this.#openSockets > 0
   }
 
+  /** Counts a socket that an edge has accepted, or an accepted socket that has closed. */
   socketChanged(isOpen: boolean): void {
     this.#openSockets += isOpen ? 1 : -1
     this.events.emit('online', this.isOnline, this.hasOutage)
@@ -150,6 +155,7 @@ export class Edges {
       return
     }
 
+    // A socket has failed before failover has started. Without another edge, this is an outage.
     void this.#startFailover().then((failover) => {
       if (failover === undefined) {
         this.reportOutage()
@@ -164,7 +170,7 @@ export class Edges {
    * setting `referred`.
    */
   async retryFailover(): Promise<void> {
-    await this.#starting // An attempt that is under way may have read `referred` already.
+    await this.#startingFailover // An attempt that is under way may have read `referred` already.
     if (this.hasOutage && this.failover === undefined) {
       await this.#startFailover()
     }
@@ -195,11 +201,11 @@ export class Edges {
    * after the next failure or recommendation.
    */
   #startFailover(): Promise<Failover | undefined> {
-    this.#starting ??= this.#openFailover(this)
+    this.#startingFailover ??= this.#openFailover(this)
       // We try again the next time a socket fails.
       .catch(this.client.failures.reporter('starting failover'))
       .then((failover) => {
-        this.#starting = undefined
+        this.#startingFailover = undefined
 
         if (this.#closing.signal.aborted) {
           failover?.close()
@@ -210,6 +216,6 @@ export class Edges {
         return failover
       })
 
-    return this.#starting
+    return this.#startingFailover
   }
 }

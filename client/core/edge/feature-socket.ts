@@ -1,6 +1,9 @@
 // A WebSocket to the edge that stays open for a feature. The feature reads and writes the frames.
 // This class does everything else: it gets passes, pings, reconnects with backoff, and reacts to
 // network changes and to failover.
+//
+// The decisions are made by `ReconnectingSocket` (`#connection`), and `EdgeSocket` (`#socket`)
+// carries them out. A *pass* is the edge's credential for this client.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -90,12 +93,14 @@ export class FeatureSocket {
       path,
       room: room ?? scope,
       leaseHeaders: options.leaseHeaders,
+      // Only the route of a room or topic can issue a first pass during the upgrade.
       needsPass: !room,
       dispatch,
     })
 
     const connection = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => {
+        // The only text that the machine sends is a ping.
         if (effect.kind === 'sendText') {
           this.#pingsAtMs.push(nowMs())
           const message = options.withPing?.()
@@ -106,9 +111,9 @@ export class FeatureSocket {
 
         socket.perform(effect)
       },
-      connect: (number, pass) => {
+      connect: (socketId, pass) => {
         this.#pingsAtMs = []
-        socket.open(number, subprotocols(pass, defaultSubprotocols(edges, pass)))
+        socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
       },
       wantPass: () => options.passWanted?.(),
       interrupted: () => {
@@ -140,6 +145,7 @@ export class FeatureSocket {
     this.#runner = new MachineRunner<Input, never>(machine, () => {})
     this.#stopWatching = [watchNetwork(() => dispatch({ kind: 'networkChanged' }))]
 
+    // A socket that is not pinned to an edge moves when the client fails over.
     if (edge === undefined) {
       this.#stopWatching.push(edges.events.add('moved', () => dispatch({ kind: 'moved' })))
     }
@@ -177,7 +183,7 @@ export class FeatureSocket {
    * Marks the connection as working, and pings it at this interval from now on. `pass` is a new
    * pass, if the edge's welcome has one.
    */
-  accepted(pingMs: number, pass = ''): void {
+  accepted(pingMs: number, pass?: string): void {
     if (this.state !== 'connecting') {
       return
     }
@@ -185,7 +191,7 @@ export class FeatureSocket {
     this.#connection.joined(pingMs, nowMs())
     this.#socket.accepted()
 
-    if (pass !== '') {
+    if (pass) {
       this.passRenewed(pass)
     }
   }
@@ -261,6 +267,7 @@ export class FeatureSocket {
         return
 
       case 'socketMessage':
+        // `received` returns false for a late message from a socket that has been replaced.
         if (connection.received(input.socket)) {
           this.#options.received(input.bytes)
         }
@@ -277,6 +284,7 @@ export class FeatureSocket {
     }
   }
 
+  /** Pongs arrive in order, so each one answers the oldest unanswered ping. */
   #onPong(): void {
     const pingedAtMs = this.#pingsAtMs.shift()
     if (pingedAtMs !== undefined) {
@@ -286,9 +294,16 @@ export class FeatureSocket {
 }
 
 function defaultSubprotocols({ client }: Edges, pass: string): string[] {
-  const { bytes: peer, sessionSecret: session } = client.identity
+  const { bytes, sessionSecret } = client.identity
   return joinSubprotocols(
-    { kind: 'join', version: WIRE_VERSION, peer, session, hello: NO_BYTES, metadata: NO_BYTES },
+    {
+      kind: 'join',
+      version: WIRE_VERSION,
+      peer: bytes,
+      session: sessionSecret,
+      hello: NO_BYTES,
+      metadata: NO_BYTES,
+    },
     pass,
   )
 }

@@ -1,4 +1,6 @@
 // Reads the answers of the application's login handler, which come from `backend.authorize()`.
+//
+// If a user is logged in, the answer is a *grant*, which has the user's id and a token.
 
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -35,6 +37,9 @@ export function askHandler(
 /** A body can be read only once, but early-storage.ts also waits for the first answer. */
 const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 
+/**
+ * Waits for the answer to a request that has been sent. Rejects in the same ways as a new request.
+ */
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
   const answer = answers.get(response) ?? readAnswer(response, signal)
   answers.set(response, answer)
@@ -76,7 +81,8 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
   }
 
   // A browser hides the status of a redirect.
-  if (response.type === 'opaqueredirect' || (status >= 300 && status < 400)) {
+  const isRedirect = response.type === 'opaqueredirect' || (status >= 300 && status < 400)
+  if (isRedirect) {
     throw new WaypostError('not-allowed', 'the login handler answered with a redirect', {
       hint: 'If nobody is logged in, answer 401 instead of redirecting to your login page. Otherwise, give `auth` the final URL.',
     })

@@ -16,6 +16,7 @@ export interface SentRequest {
   readonly response: Promise<Response>
   /** Aborts with `cancel`, and if the answer is overdue. */
   readonly signal: AbortSignal
+  /** The caller's own signal. */
   readonly cancel: AbortSignal | undefined
 }
 
@@ -25,6 +26,7 @@ export function sendRequest(
   cancel?: AbortSignal,
   timeoutMs = ANSWER_TIMEOUT_MS,
 ): SentRequest {
+  // The timeout goes through a controller of our own, so that `stopTimeout` can disarm it.
   const timeout = AbortSignal.timeout(timeoutMs)
   const overdue = new AbortController()
   timeout.onabort = () => overdue.abort(timeout.reason)
@@ -52,6 +54,7 @@ export function sendRequest(
 }
 
 export interface FirstRequest extends SentRequest {
+  /** The user who was last logged in on this device, if there is one. */
   readonly lastUserId: string | undefined
 }
 
@@ -62,8 +65,9 @@ export function sendFirstRequest(
   lastUserId: string | undefined,
 ): FirstRequest {
   // A device without a last user will probably need the secret, and saves a request by asking now.
-  const wantsSecret = lastUserId === undefined && secret === undefined && replace?.identity !== true
-  const timeoutMs = lastUserId === undefined ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
+  const isNewDevice = lastUserId === undefined
+  const wantsSecret = isNewDevice && secret === undefined && replace?.identity !== true
+  const timeoutMs = isNewDevice ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
 
   return { ...sendRequest(auth, { action: 'connect', wantsSecret }, signal, timeoutMs), lastUserId }
 }
@@ -86,6 +90,7 @@ export function pageStorage(): Storage | undefined {
   return typeof document === 'undefined' ? undefined : globalThis.localStorage
 }
 
+/** Returns the key under which `localStorage` has the id of the last user. */
 export function lastUserKey(auth: Auth): string {
   return `waypost user ${typeof auth === 'string' ? auth : ''}`
 }

@@ -3,6 +3,9 @@
 //
 // The login handler grants everything in one token, so all sockets and requests share it. We ask
 // again when the edge has refused it, or when a new socket needs a room that it does not list.
+//
+// The *login handler* is the application's route that says who is logged in. Its answer for a
+// logged-in user is a *grant*: the token, with the rooms and documents that it covers.
 
 import { documentOf, matches } from '../../../protocol/core/access/access.ts'
 import {
@@ -44,9 +47,10 @@ export class LoginSession implements Login, TokenProvider {
   readonly #auth: Auth
   readonly #closing = new AbortController()
   /** A socket that asks for a second time may have been refused, and so needs a new token. */
-  readonly #sockets = new WeakSet<object>()
+  readonly #seenSockets = new WeakSet<object>()
   #grantedAtMs = 0
   #renewal: Promise<LoginGrant> | undefined
+  /** Why the last request for a token failed. Cleared by the next grant. */
   #failure: WaypostError | undefined
 
   constructor(auth: Auth, userId: string, grant?: LoginGrant) {
@@ -66,12 +70,12 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   async fresh(room?: string, socket?: object): Promise<string> {
-    const isFirstAttempt = socket !== undefined && !this.#sockets.has(socket)
+    const isFirstAttempt = socket !== undefined && !this.#seenSockets.has(socket)
     if (socket !== undefined) {
-      this.#sockets.add(socket)
+      this.#seenSockets.add(socket)
     }
 
-    if (!isFirstAttempt || !this.#canShare(room)) {
+    if (!isFirstAttempt || !this.#canReuseToken(room)) {
       await this.#renew()
     }
 
@@ -92,7 +96,8 @@ export class LoginSession implements Login, TokenProvider {
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
   }
 
-  #canShare(room: string | undefined): boolean {
+  /** True if the current token is recent enough for a new socket, and covers its room. */
+  #canReuseToken(room: string | undefined): boolean {
     if (this.grant === undefined || leaseClockMs() - this.#grantedAtMs > SHARED_FOR_MS) {
       return false
     }
@@ -132,12 +137,13 @@ export class LoginSession implements Login, TokenProvider {
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
   async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
     const answer = await askHandler(this.#auth, { ...request, userId: this.userId }, signal)
-    if (typeof answer !== 'string' && answer.userId === this.userId) {
+    const isGrant = answer !== 'done' && answer !== 'signed-out'
+    if (isGrant && answer.userId === this.userId) {
       this.#storeGrant(answer)
       return answer
     }
 
-    const error = signedOutError(typeof answer === 'string' ? undefined : otherUserError())
+    const error = signedOutError(isGrant ? otherUserError() : undefined)
     this.#end(error)
     throw error
   }
@@ -178,6 +184,7 @@ export class LoginSession implements Login, TokenProvider {
       // Removing the device has usually ended the login already, but the edge may have missed it.
       await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
 
+      // Make sure that the login has really ended.
       if ((await this.#currentGrant()) !== undefined) {
         throw changingLoginError()
       }
@@ -189,7 +196,7 @@ export class LoginSession implements Login, TokenProvider {
 
   /** Resolves to true if the user is logged in. Rejects if we could not end that login. */
   async #checkBeforeSignOut(): Promise<boolean> {
-    const earlierMs = this.grant?.loggedInAtMs
+    const knownLoggedInAtMs = this.grant?.loggedInAtMs
     const grant = await this.#currentGrant()
     if (grant === undefined) {
       return false
@@ -203,8 +210,10 @@ export class LoginSession implements Login, TokenProvider {
       })
     }
 
-    // One change can be a new login in another tab, but a second one cannot.
-    const latest = grant.loggedInAtMs === earlierMs ? grant : await this.#currentGrant()
+    // A login is identified by its time, so it cannot be ended if the handler names a new time in
+    // each answer. If the time has changed, we ask again: one change can be a new login in another
+    // tab, but a second one cannot.
+    const latest = grant.loggedInAtMs === knownLoggedInAtMs ? grant : await this.#currentGrant()
     if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
     }
@@ -239,12 +248,14 @@ export class LoginSession implements Login, TokenProvider {
     return { secret: () => secretIn(grant), abandoned: grant.abandonedSecrets ?? [] }
   }
 
+  /** Keeps the grant without its secrets, so that they do not stay in memory. */
   #storeGrant({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
     this.grant = grant
     this.#grantedAtMs = leaseClockMs()
     this.#failure = undefined
   }
 
+  /** Makes the client close, unless `signOut` is going to do that. */
   #end(error: WaypostError): void {
     if (!this.isSigningOut) {
       this.#ending.resolve(error)
@@ -252,6 +263,7 @@ export class LoginSession implements Login, TokenProvider {
   }
 }
 
+/** Returns the identity secret that the handler has issued, and throws if there is none. */
 export function secretIn({ secret }: LoginGrant): string {
   if (secret === undefined) {
     throw new WaypostError('identity-locked', 'the login handler issues no identity secrets', {

@@ -23,6 +23,7 @@ const CLOSE_TIMEOUT_MS = 2_000
 const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.(
   'diagnostics_channel',
 )
+/** The TCP socket of each HTTP request. */
 const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
 /** The HTTP request that opened each WebSocket. */
 const upgrades = new WeakMap<object, object>()
@@ -42,18 +43,19 @@ export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
     isSubscribed = true
   }
 
+  // The request that undici creates while the constructor runs must be that of this WebSocket.
   let upgrade = {}
-  const noteRequest = ({ request }: RequestEvent) => {
+  const captureRequest = ({ request }: RequestEvent) => {
     upgrade = request
   }
-  channels.subscribe('undici:request:create', noteRequest)
+  channels.subscribe('undici:request:create', captureRequest)
 
   try {
     const socket = new WebSocket(url, subprotocols)
     upgrades.set(socket, upgrade)
     return socket
   } finally {
-    channels.unsubscribe('undici:request:create', noteRequest)
+    channels.unsubscribe('undici:request:create', captureRequest)
   }
 }
 

@@ -19,7 +19,9 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 
 export interface ProofOfWorkTask {
   readonly challenge: Uint8Array
+  /** Ties the work to one edge and one peer, so that it cannot be reused. */
   readonly binding: Uint8Array
+  /** The difficulty of each puzzle. Each further bit doubles the expected work. */
   readonly bits: number
   readonly puzzles: number
 }
@@ -60,7 +62,8 @@ export async function answerChallenge(
     return undefined
   }
 
-  if (challenge.bits === 0) {
+  const demandsWork = challenge.bits !== 0
+  if (!demandsWork) {
     return { challenge, proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES) }
   }
 
@@ -93,7 +96,9 @@ export async function solve(
 ): Promise<Uint8Array> {
   try {
     signal.throwIfAborted()
-    const solved = task.bits > INLINE_BITS_MAX ? await solveInWorker(task, signal) : undefined
+
+    const isWorthAWorker = task.bits > INLINE_BITS_MAX
+    const solved = isWorthAWorker ? await solveInWorker(task, signal) : undefined
     return solved ?? (await solveInSlices(task, signal))
   } catch (cause) {
     throw signal.aborted
@@ -151,6 +156,7 @@ function workerLoop(block: typeof sha256Block, createSearcher: typeof nonceSearc
     const searcher = createSearcher(block(), challenge, binding, bits, puzzles)
     const triesPerTurn = 16_384
 
+    // Each message that we send to ourselves runs one batch of tries.
     const turns = new MessageChannel()
     turns.port1.onmessage = () => {
       if (searcher.step(triesPerTurn)) {

@@ -33,6 +33,10 @@ export function foreignIdentityError(): WaypostError {
   return new WaypostError('identity-conflict', 'this identity belongs to another user', { hint })
 }
 
+/**
+ * `reason` comes from the socket's machine, and `cause` is the last error that was recorded for the
+ * socket. That error is returned as it is if it says more than the reason does.
+ */
 export function roomErrorOf(
   reason: EndReason,
   room: string,
@@ -47,30 +51,32 @@ export function roomErrorOf(
     return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
   }
 
-  const known = cause instanceof WaypostError ? cause : undefined
-  const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
+  const recorded = cause instanceof WaypostError ? cause : undefined
+  const isTemporary = recorded?.code === 'edge-unreachable' || recorded?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) {
-    return known
+    return recorded
   }
 
-  // If there are several edges, a refusal by one of them is not final.
+  // The cause is unknown, or it is a refusal. If there are several edges, a refusal by one of them
+  // is not final, so it is reported as `edge-unreachable` too.
   if (reason === 'unreachable') {
     const problem = `could not connect to ${edge}`
-    return known === undefined
+    return recorded === undefined
       ? new WaypostError('edge-unreachable', problem, { cause })
-      : new WaypostError('edge-unreachable', `${problem}: ${known.message}`, {
+      : new WaypostError('edge-unreachable', `${problem}: ${recorded.message}`, {
           cause,
-          hint: known.hint,
+          hint: recorded.hint,
         })
   }
 
   // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
   // which of these happened.
   const isRefusal = ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason)
-  if (isRefusal && known !== undefined && !isTemporary) {
-    return known
+  if (isRefusal && recorded !== undefined && !isTemporary) {
+    return recorded
   }
 
+  // Any other exception stems from preparing the request on this device.
   if (reason === 'no-pass' && cause instanceof Error) {
     return deviceError(cause)
   }

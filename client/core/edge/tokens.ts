@@ -27,18 +27,28 @@ type TokenSource = NonNullable<ConnectOptions['token']>
 /** Timeout for `token()`, so that a call that hangs cannot stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
 
+/** The scope of the token that is not tied to a room or a document. */
+const SHARED_SCOPE = undefined
+
 /** Returns what is appended to a pass: a dot, followed by the token in base64url. */
 export const tokenSuffix = (token: string) => `.${toBase64url(utf8(token))}`
 
 /** Supplies a client's tokens, from either `token` or `auth`. Tokens are returned as suffixes. */
 export interface TokenProvider {
+  /** Set if the application's server has said that the user's login has ended. */
   readonly loginError?: WaypostError | undefined
   /** True while the user signs out, which revokes the tokens. */
   readonly isSigningOut?: boolean
+  /** Called when `loginError` changes. */
   onChange?: () => void
+  /** Resolves to the latest token, and requests one only if there is none. */
   cached(room?: string): Promise<string>
-  /** `socket` is set if a socket is about to connect, whose first attempt may share a token. */
+  /**
+   * Resolves to a new token. `socket` is set if a socket is about to connect, whose first attempt
+   * may share a recent token.
+   */
   fresh(room?: string, socket?: object): Promise<string>
+  /** Returns the reason why no token can be obtained at the moment, if there is one. */
   problem(room?: string): WaypostError | undefined
   forgetRefusal(): void
   close(): void
@@ -50,6 +60,7 @@ export class Tokens implements TokenProvider {
   /** Called when `loginError` changes. */
   onChange = () => {}
   readonly #source: TokenSource
+  /** These maps are keyed by the scope of a token (see `tokenScope`). */
   readonly #latest = new Map<string | undefined, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
   readonly #calls = new Map<string | undefined, Promise<string>>()
@@ -71,17 +82,19 @@ export class Tokens implements TokenProvider {
     return this.#latest.get(tokenScope(room)) ?? this.fresh(room)
   }
 
-  async fresh(name?: string): Promise<string> {
-    const room = tokenScope(name)
+  async fresh(room?: string): Promise<string> {
+    const scope = tokenScope(room)
     this.#closing.signal.throwIfAborted()
 
-    const failure = this.#failures.get(room)
-    if (room === undefined && failure?.code === 'not-allowed') {
+    // Only a refusal of the shared token is remembered (see the header).
+    const failure = this.#failures.get(scope)
+    if (scope === SHARED_SCOPE && failure?.code === 'not-allowed') {
       throw failure
     }
 
-    const call = this.#calls.get(room) ?? this.#call(room).finally(() => this.#calls.delete(room))
-    this.#calls.set(room, call)
+    const call =
+      this.#calls.get(scope) ?? this.#requestToken(scope).finally(() => this.#calls.delete(scope))
+    this.#calls.set(scope, call)
     return call
   }
 
@@ -89,10 +102,10 @@ export class Tokens implements TokenProvider {
    * Returns the reason why no token can currently be obtained for this room. This is used to
    * explain timeouts.
    */
-  problem(name?: string): WaypostError | undefined {
-    const room = tokenScope(name)
-    const failure = this.#failures.get(room)
-    if (failure === undefined && this.#calls.has(room)) {
+  problem(room?: string): WaypostError | undefined {
+    const scope = tokenScope(room)
+    const failure = this.#failures.get(scope)
+    if (failure === undefined && this.#calls.has(scope)) {
       return tokenError('it has not answered')
     }
 
@@ -104,8 +117,8 @@ export class Tokens implements TokenProvider {
    * have signed in since.
    */
   forgetRefusal(): void {
-    if (this.#failures.get(undefined)?.code === 'not-allowed') {
-      this.#failures.delete(undefined)
+    if (this.#failures.get(SHARED_SCOPE)?.code === 'not-allowed') {
+      this.#failures.delete(SHARED_SCOPE)
     }
   }
 
@@ -114,19 +127,20 @@ export class Tokens implements TokenProvider {
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
   }
 
-  async #call(room: string | undefined): Promise<string> {
+  /** Calls `token()` with a timeout, and records the token or the failure. */
+  async #requestToken(scope: string | undefined): Promise<string> {
     const { signal } = this.#closing
     const onTimeout = () => {
       throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
     }
 
     try {
-      const reading = orAborted(this.#read(room), signal)
+      const reading = orAborted(this.#callSource(scope), signal)
       const token = await withDeadline(reading, TOKEN_TIMEOUT_MS, onTimeout)
 
       const suffix = tokenSuffix(token)
-      this.#latest.set(room, suffix)
-      this.#failures.delete(room)
+      this.#latest.set(scope, suffix)
+      this.#failures.delete(scope)
       this.#setLoginError(undefined)
 
       return suffix
@@ -137,10 +151,11 @@ export class Tokens implements TokenProvider {
       const error = isRefusal
         ? cause
         : tokenError((cause as Error | undefined)?.message ?? cause, { cause })
-      this.#failures.set(room, error)
+      this.#failures.set(scope, error)
 
+      // After a temporary failure, the cached token may still be valid.
       if (isRefusal) {
-        this.#latest.delete(room)
+        this.#latest.delete(scope)
       }
 
       if (error.cause instanceof Response && error.cause.status === 401) {
@@ -164,10 +179,10 @@ export class Tokens implements TokenProvider {
     this.onChange()
   }
 
-  async #read(room: string | undefined): Promise<string> {
-    const document = documentOf(room)
+  async #callSource(scope: string | undefined): Promise<string> {
+    const document = documentOf(scope)
     const answer =
-      document === undefined ? await this.#source(room) : await this.#source(undefined, document)
+      document === undefined ? await this.#source(scope) : await this.#source(undefined, document)
 
     const token = answer instanceof Response ? await readToken(answer) : answer
     if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX) {
@@ -209,5 +224,5 @@ function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
 /** Returns the room or document that has its own token, or undefined for the shared token. */
 function tokenScope(room: string | undefined): string | undefined {
   const isFeatureRoom = room !== undefined && isReservedName(room) && documentOf(room) === undefined
-  return isFeatureRoom ? undefined : room
+  return isFeatureRoom ? SHARED_SCOPE : room
 }

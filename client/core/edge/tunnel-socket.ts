@@ -32,6 +32,7 @@ export class TunnelSocket {
   /** Undefined while the socket waits for a tunnel. */
   port: TunnelPort | undefined
   #isOpenAtEdge = false
+  /** The encoded events that wait for the next request. */
   #unsent = ''
   #isPosting = false
 
@@ -47,6 +48,7 @@ export class TunnelSocket {
   /** Sends what is queued, and emits `close` when the edge has closed its end. */
   close(code = CLOSE_NORMAL): void {
     if (this.port === undefined) {
+      // The socket has no tunnel yet, so there is nobody to tell.
       this.receive(BROKEN)
     } else if (this.isWanted) {
       this.readyState = WebSocket.CLOSING
@@ -55,13 +57,17 @@ export class TunnelSocket {
     }
   }
 
+  /**
+   * Handles an event from the tunnel's stream: the socket has opened, has a message, or has closed.
+   */
   receive(event: TunnelEvent): void {
     if (this.readyState === WebSocket.CLOSED) {
       return
     }
 
     if ('key' in event) {
-      // The edge has opened its end of the socket.
+      // The edge has opened its end. If the owner has closed the socket meanwhile, it stays
+      // closing, and the queued close event can now be sent.
       this.#isOpenAtEdge = true
       this.readyState = this.isWanted ? WebSocket.OPEN : WebSocket.CLOSING
       void this.#flush()
@@ -82,6 +88,7 @@ export class TunnelSocket {
     void this.#flush()
   }
 
+  /** Posts the queued events, one request at a time. An event may span several requests. */
   async #flush(): Promise<void> {
     if (this.#isPosting) {
       return

@@ -1,7 +1,9 @@
 // Carries a client's sockets over HTTP for as long as its network blocks WebSockets.
 //
 // The sockets share a tunnel, because a browser has only six HTTP/1.1 connections to a host, and
-// each tunnel occupies one. See docs/decisions/0008-transports.md.
+// each tunnel occupies one. A tunnel is one long streaming response (tunnel.ts). Meanwhile, we keep
+// *probing*: we open a test WebSocket, and switch back once it gets through. See
+// docs/decisions/0008-transports.md.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { TUNNEL_SOCKETS_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
@@ -28,10 +30,12 @@ export class TunnelTransport {
   readonly #edge: EdgeAddress
   readonly #webSockets: WebSocketWatch
   readonly #tunnels = new Set<Tunnel>()
+  /** The only tunnel to which new sockets are added. */
   #newest: Tunnel | undefined
+  /** Whether WebSockets get through. `restored` is final. */
   #state: 'blocked' | 'probing' | 'restored' = 'blocked'
   #failedProbes = 0
-  #probeAtMs = 0
+  #nextProbeAtMs = 0
 
   constructor(edge: EdgeAddress, webSockets: WebSocketWatch) {
     this.#edge = edge
@@ -45,13 +49,15 @@ export class TunnelTransport {
   }
 
   async #connect(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): Promise<void> {
-    // If the edge refuses a tunnel's first socket, one of the waiting sockets starts another.
+    // Wait until the newest tunnel has started. If the edge refuses its first socket, one of the
+    // other waiting sockets starts a new tunnel, and we wait for that one too.
     let tunnel: Tunnel | undefined
     while (tunnel !== this.#newest) {
       tunnel = this.#newest
       await tunnel?.started
     }
 
+    // While we waited, WebSockets may have begun to work, or the owner may have closed the socket.
     if (this.#state === 'restored' || !socket.isWanted) {
       return socket.close(CLOSE_RECONNECTING)
     }
@@ -64,6 +70,7 @@ export class TunnelTransport {
   }
 
   #startTunnel(): Tunnel {
+    // Free an HTTP connection. The owners of the closed sockets reconnect through the new tunnel.
     if (this.#tunnels.size >= TUNNELS_MAX) {
       const [smallest] = [...this.#tunnels].sort((one, other) => one.size - other.size)
       if (smallest !== undefined && smallest.size < TUNNEL_SOCKETS_MAX / 2) {
@@ -73,7 +80,8 @@ export class TunnelTransport {
 
     const tunnel: Tunnel = new Tunnel(this.#edge, {
       onData: () => {
-        if (nowMs() >= this.#probeAtMs) {
+        // The tunnel's heartbeats drive the probes, so they need no timer of their own.
+        if (nowMs() >= this.#nextProbeAtMs) {
           void this.#probe()
         }
       },
@@ -98,7 +106,7 @@ export class TunnelTransport {
     const isRestored = await this.#webSockets.probe()
     if (!isRestored) {
       this.#state = 'blocked'
-      this.#probeAtMs = nowMs() + backoffMs(this.#failedProbes++, PROBE_BASE_MS, PROBE_MAX_MS)
+      this.#nextProbeAtMs = nowMs() + backoffMs(this.#failedProbes++, PROBE_BASE_MS, PROBE_MAX_MS)
       return
     }
 

@@ -1,5 +1,9 @@
 // One HTTP tunnel: a long streaming response that carries the incoming events of several sockets.
 // The request for the stream opens the first socket, and the tunnel ends with its last one.
+//
+// Everything that the client sends, including the opening of further sockets, is a separate POST
+// request. An event with a `key` says that a socket has opened, and one with a `code` that it has
+// closed.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
@@ -47,7 +51,9 @@ export class Tunnel {
   readonly #stopWatchingPage = watchPageHide(() => this.#sayGoodbye())
   /** The numbers of the sockets that the edge has opened, and has not reported as closed. */
   readonly #openAtEdge = new Set<number>()
+  /** The edge adds sockets to a tunnel only for a while, and our request must arrive in time. */
   readonly #acceptsUntilMs = nowMs() + TUNNEL_ADMITS_MS - POST_TIMEOUT_MS
+  /** Authorizes our POST requests. The edge sends it when the first socket has opened. */
   #key = ''
   #silentChecks = 0
   #silenceTimer: ReturnType<typeof setInterval> | undefined
@@ -79,7 +85,8 @@ export class Tunnel {
     const path = url.pathname.slice(this.#edge.url.pathname.length) + url.search
     const body = JSON.stringify({ path, subprotocols })
 
-    if (number === 0) {
+    const isFirstSocket = number === 0
+    if (isFirstSocket) {
       // A failed request looks like a broken WebSocket, which does not report a cause either.
       const end = () => this.#end()
       this.#readStream(body).then(end, end)
@@ -116,12 +123,14 @@ export class Tunnel {
         }
       }
 
+      // Only a part of a message has arrived so far.
       if (lines.held > 0) {
         this.#reportProgress()
       }
     }
   }
 
+  /** Passes an event to its socket. A malformed event, or an unknown socket, ends the tunnel. */
   #dispatch(line: string): void {
     const event = decodeEvent(line)
     if (event?.socket === undefined) {
@@ -184,6 +193,7 @@ export class Tunnel {
           return this.#end()
         }
 
+        // The request was rate-limited, so it has had no effect and can be repeated.
         const { retryAfterMs } = await readEdgeError(response)
         await sleep(Math.min(retryAfterMs || RETRY_MS, RETRY_MS), ended)
       }
@@ -208,6 +218,10 @@ export class Tunnel {
     }
   }
 
+  /**
+   * Ends the tunnel once no socket is wanted. If the edge has not confirmed every close yet, the
+   * sockets get a moment to send their last messages.
+   */
   #endIfUnused(): void {
     if (this.size > 0 || this.#ended.signal.aborted) {
       return

@@ -24,13 +24,13 @@ export interface Account {
   /** The option `replace` of `connect()`. */
   readonly replace: ReplaceRequest | undefined
   /**
-   * Gets a pass in exchange for a voucher. Rejects with `not-allowed` if the edge refuses the
-   * voucher.
+   * Gets a pass, the edge's credential for this client, without proof of work. The voucher comes
+   * from `vouchFor()`. Rejects with `not-allowed` if the edge refuses it.
    */
   redeemVoucher(voucher: string): Promise<void>
   /** Sets `waypost.userId`. */
   setUserId(userId: string | undefined): void
-  /** Applies the extension `isImpostor` to the members of all rooms again. */
+  /** Checks again whether the members of all rooms are the users that they claim to be. */
   checkUsers(): void
   emitKeyChange(change: Parameters<ClientEvents['keychange']>[0]): void
   /** Closes the client, and passes the error to the application's `close` listeners. */

@@ -13,7 +13,8 @@ const STRANGER_BYTES_MAX = 65_536
 interface HeldMessages {
   readonly messages: { bytes: Uint8Array; via: Via; handling: Handling }[]
   readonly timer: ReturnType<typeof setTimeout>
-  bytes: number
+  /** Includes the messages that were rejected for exceeding the limit. */
+  totalBytes: number
 }
 
 export class EarlyMessages {
@@ -24,17 +25,21 @@ export class EarlyMessages {
     this.#client = client
   }
 
+  /**
+   * Holds a message until `release` is called, or until the sender's first message has waited too
+   * long.
+   */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     const held: HeldMessages = this.#held.get(from) ?? {
       messages: [],
       timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
-      bytes: 0,
+      totalBytes: 0,
     }
 
     this.#held.set(from, held)
-    held.bytes += bytes.length + LINK_OVERHEAD_BYTES
+    held.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
 
-    if (held.bytes > STRANGER_BYTES_MAX) {
+    if (held.totalBytes > STRANGER_BYTES_MAX) {
       reject(this.#client, { handling }, 'unwanted')
     } else {
       held.messages.push({ bytes: bytes.slice(), via, handling })

@@ -93,11 +93,12 @@ export function ignoreStorageFailure(error: unknown): undefined {
 export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unknown>): void {
   const pending = pendingClients.get(connecting)
   if (pending !== undefined) {
+    // `sleep(0)` gives the application a turn of the event loop in which to use the result.
     pending.urgentWork = Promise.allSettled([pending.urgentWork, work.then(() => sleep(0))])
   }
 }
 
-/** A race goes to the first promise in the list that has already settled. */
+/** Does not wait for the promise: a race goes to the first entry that has already settled. */
 function hasSettled(promise: Promise<object>): Promise<boolean> {
   return Promise.race([promise, false]).then(Boolean, () => true)
 }
@@ -111,6 +112,7 @@ async function expectedName({
     return undefined
   }
 
+  // With `auth`, we expect the user who was last logged in on this device.
   if (loginRequest !== undefined) {
     const { lastUserId } = loginRequest
     return lastUserId === undefined ? undefined : identityNameOf(lastUserId)
@@ -120,9 +122,11 @@ async function expectedName({
     return identity
   }
 
-  return identity?.passphrase === undefined ? identity?.name : undefined
+  const needsPassphrase = identity?.passphrase !== undefined
+  return needsPassphrase ? undefined : identity?.name
 }
 
+/** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
 async function unlock(
   { options, loginRequest }: PendingClient,
   name: string,
@@ -130,7 +134,7 @@ async function unlock(
   feature: string,
 ): Promise<EarlyStorage | undefined> {
   const stored = await database.identity()
-  if (typeof stored !== 'object') {
+  if (stored === undefined || stored === 'damaged') {
     return undefined
   }
 
@@ -138,19 +142,23 @@ async function unlock(
   const { id, locked, key, sealed } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, undefined)
   if (typeof secrets === 'string') {
-    return undefined
+    return undefined // The string names the problem, which `connect()` will report.
   }
 
+  // We need only the key of the storage, and not the seed of the identity's keys.
   secrets.root.fill(0)
-  const whole = await encryptedStorage(cryptography, secrets.store, database)
+  const identityStorage = await encryptedStorage(cryptography, secrets.store, database)
   secrets.store.fill(0)
 
   const identityId = peerIdText(id)
   const { network = DEFAULT_NETWORK } = options
-  const isCurrentKey = whole.get(OUTDATED + identityId).then((mark) => mark === undefined)
+
+  // These checks run while the feature reads ahead. They predict whether `connect()` will start
+  // with this identity.
+  const isCurrentKey = identityStorage.get(OUTDATED + identityId).then((mark) => mark === undefined)
   const isCurrentUser =
     loginRequest === undefined
-      ? isRemoved(whole, identityId, network).then((removed) => !removed)
+      ? isRemoved(identityStorage, identityId, network).then((removed) => !removed)
       : isLoggedIn(loginRequest, identityId)
   const checks = Promise.all([isCurrentKey, isCurrentUser])
 
@@ -160,7 +168,7 @@ async function unlock(
     identityId,
     network,
     suite: cryptography.suite,
-    storage: storageBelow(whole, `${feature}/${network}/`),
+    storage: storageBelow(identityStorage, `${feature}/${network}/`),
     isAllowed: checks.then(
       (results) => results.every(Boolean) && !options.signal?.aborted,
       (error) => ignoreStorageFailure(error) ?? false,
@@ -168,7 +176,7 @@ async function unlock(
     ended,
     close() {
       stop()
-      return whole.close()
+      return identityStorage.close()
     },
   }
 }
@@ -186,9 +194,9 @@ function storageCryptography(): StorageCrypto {
 }
 
 /** True if the feature `users` has marked this device as removed from its user's account. */
-async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<boolean> {
-  const hasFormer = (await whole.list(FORMER)).length > 0
-  const storage = await storageOfKey(whole, id, hasFormer)
+async function isRemoved(identityStorage: Storage, id: PeerId, network: string): Promise<boolean> {
+  const hasFormer = (await identityStorage.list(FORMER)).length > 0
+  const storage = await storageOfKey(identityStorage, id, hasFormer)
   return (await storage.get(`users/${network}/removed`)) !== undefined
 }
 
@@ -196,8 +204,14 @@ async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<b
 async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
   try {
     const answer = await answerTo(request)
-    const isLastUser = typeof answer === 'object' && answer.userId === request.lastUserId
-    return isLastUser && (answer.id ?? id) === id
+    if (answer === 'done' || answer === 'signed-out') {
+      return false
+    }
+
+    // The handler does not always name the id of the user's identity.
+    const isLastUser = answer.userId === request.lastUserId
+    const isSameIdentity = (answer.id ?? id) === id
+    return isLastUser && isSameIdentity
   } catch (error) {
     return allowsOfflineStart(error)
   }

@@ -29,7 +29,7 @@ export interface EdgeAccess {
   info(): Promise<EdgeInfo | undefined>
   /**
    * Sends a request to the given path, scoped to this client's network. By default, only writes
-   * carry the pass. Rejects if the edge does not respond.
+   * carry the pass, which identifies this client. Rejects if the edge does not respond.
    */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
   /**
@@ -86,7 +86,8 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
       } finally {
         // A feature that addresses particular edges relies on `working`, so we must report this
         // edge's failure to failover.
-        if (pinned && !isAnswered && !init?.signal?.aborted) {
+        const hasEdgeFailed = !isAnswered && !init?.signal?.aborted
+        if (pinned && hasEdgeFailed) {
           edges.socketEvent(pinned, 'refused')
         }
       }

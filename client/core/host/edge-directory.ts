@@ -55,6 +55,7 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
   }
 })
 
+/** Implements `EdgeDirectory.recommend`. */
 export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
   // whom the closed edge refuses.
@@ -65,6 +66,7 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
 
   edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
 
+  // Failover may not start until a socket fails, but `status()` should list the edges already.
   const current = {
     url: edges.current.url.href,
     state: 'healthy',

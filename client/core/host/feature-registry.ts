@@ -1,5 +1,9 @@
 // Connects features to one client: creates the `FeatureHost` of each, and routes messages by
 // feature name.
+//
+// An *endpoint* is one running client of a peer. Its link is *visible* if the application shares a
+// room with it. An *impostor* is a member whose key does not belong to the user that the edge has
+// stated for it.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
@@ -29,14 +33,18 @@ import { attachMeter } from './link-measurements.ts'
 import { toOwnIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
 
+/** The bit mask of denied rights that denies everything. */
+const ALL_DENIED = 255
+
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
-const IMPOSTOR: MemberAccess = { denied: 255, user: '', isImpostor: true }
+const IMPOSTOR: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
 
 /** What one feature has registered through its host. */
 interface RegisteredFeature {
   readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
   readStatus: () => unknown
+  /** The right that a peer needs in order to use this feature. */
   right?: keyof typeof DENIED
 }
 
@@ -100,6 +108,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly #features = new Map<string, RegisteredFeature>()
   /** For the access of each impostor, the access that the edge has stated. */
   readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
+  /** The links that we have reported to the features as connected. */
   readonly #connected = new Set<PeerLink>()
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
@@ -111,7 +120,7 @@ class FeatureRegistry implements ClientFeatures {
     this.#earlyMessages = new EarlyMessages(client)
 
     for (const link of client.links.all.values()) {
-      if (isForFeatures(link)) {
+      if (isUsableByFeatures(link)) {
         this.#connected.add(link)
       }
 
@@ -122,6 +131,8 @@ class FeatureRegistry implements ClientFeatures {
       this.abort() // The client closed while the features were still loading.
     }
   }
+
+  // ---- hosts and extensions ---------------------------------------------------------------------
 
   getHost(name: string): FeatureHost {
     const host = this.#hosts.get(name) ?? this.#createHost(name)
@@ -196,7 +207,7 @@ class FeatureRegistry implements ClientFeatures {
       },
       onStream: (handler) => {
         client.streamHandlers.set(streamLabel(name), (stream, from) =>
-          this.#allows(feature, from) ? handler(stream, from) : stream.reset(),
+          this.#checkRight(feature, from) ? handler(stream, from) : stream.reset(),
         )
       },
       requireRight: (right) => {
@@ -206,7 +217,8 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  #allows({ right }: RegisteredFeature, { connectionId }: Endpoint): boolean {
+  /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */
+  #checkRight({ right }: RegisteredFeature, { connectionId }: Endpoint): boolean {
     if (right === undefined) {
       return true
     }
@@ -239,6 +251,7 @@ class FeatureRegistry implements ClientFeatures {
     Object.assign(this.extensions, extensions)
 
     const { parts } = this.#client
+    // A platform without WebRTC can connect directly after all with a feature's own transport.
     if (extensions.connector && parts.notDirect === 'no-webrtc') {
       parts.notDirect = undefined
     }
@@ -250,6 +263,9 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
+  // ---- calls from the client --------------------------------------------------------------------
+
+  /** Holds a message from an endpoint that the application cannot see yet. */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     if (this.#closing.signal.aborted) {
       handling.refuse('unwanted')
@@ -270,7 +286,7 @@ class FeatureRegistry implements ClientFeatures {
       handler(link)
     }
 
-    const isConnected = isForFeatures(link) && !link.isClosed
+    const isConnected = isUsableByFeatures(link) && !link.isClosed
     if (this.#connected.has(link) === isConnected) {
       return
     }
@@ -288,6 +304,7 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
+  /** Passes a message to the feature that it names. It is ignored if that feature is not open. */
   receive(from: Endpoint, message: Uint8Array): void {
     const decoded = tryDecodeFeatureMessage(message)
     if (decoded === undefined) {
@@ -295,7 +312,7 @@ class FeatureRegistry implements ClientFeatures {
     }
 
     const feature = this.#features.get(decoded.feature)
-    if (feature === undefined || !this.#allows(feature, from)) {
+    if (feature === undefined || !this.#checkRight(feature, from)) {
       return
     }
 
@@ -324,9 +341,11 @@ class FeatureRegistry implements ClientFeatures {
       return
     }
 
-    // A link takes its user from this entry, even if a malicious edge has listed the member under
-    // the connection id of another peer's link.
+    // An earlier check may have replaced the access, so we go by what the edge has stated.
     const stated = this.#statedAccess.get(access) ?? access
+
+    // A malicious edge can list the member under the connection id of another peer's link. That
+    // link would then take its user from this entry, so we treat the member as an impostor.
     const link = this.#client.links.all.get(connectionId)
     const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
     const isImpostor =
@@ -352,11 +371,13 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
+  /** Tells the features that the client is closing. */
   abort(cause?: unknown): void {
     this.#earlyMessages.close()
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed', { cause }))
   }
 
+  /** Waits for the features to save their work. */
   async close(): Promise<void> {
     const saving = this.#closeHandlers.map((save) => save())
     // Every feature gets to finish before a failure is reported.
@@ -369,7 +390,7 @@ class FeatureRegistry implements ClientFeatures {
  * If the application cannot see an endpoint, features may use its link only while it is direct, so
  * that features cause no relay costs at the edge.
  */
-function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
+function isUsableByFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
 }
 

@@ -1,4 +1,7 @@
 // A client's links, for features that decide which peers it connects to.
+//
+// An *endpoint* is one running client of a peer, and a *link* is our encrypted connection to it. A
+// *circuit* relays a link through a third peer instead of a room.
 
 import { oncePer } from '../base/once-per.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
@@ -39,6 +42,7 @@ export type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
 export interface LinkView {
   readonly endpoint: Endpoint
+  /** True if a path has keys, so that a message can be sent now. */
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
@@ -87,6 +91,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => {
+      // `to` also checks the peer id, whereas `reveal` goes by the connection id alone.
       if (links.to(endpoint) !== undefined) {
         links.reveal(endpoint)
       }
@@ -152,7 +157,9 @@ function mayOpenCircuit(
 
   // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
   // already reachable.
-  return existing.id === endpoint.id && (existing.via === undefined || isCutOff)
+  const isSamePeer = existing.id === endpoint.id
+  const hasNoWorkingPath = existing.via === undefined || isCutOff
+  return isSamePeer && hasNoWorkingPath
 }
 
 function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {

@@ -60,14 +60,17 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
   }
 }
 
+/** Jitter and loss come from pings, so they are known only for a direct connection. */
 export function qualityOf(link: PeerLink | undefined): LinkQuality {
   const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
   return { jitterMs, loss, ...link?.meter?.read() }
 }
 
+/** Lists the rooms that we are in, including the groups of topic meshes, with their links. */
 export function joinedRooms(client: WaypostClient, feature: string): RoomLinks[] {
   const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
   const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
+  // The edge assigns us an address when it accepts our join.
   const joined = all.filter(({ machine }) => machine.address !== undefined)
 
   return joined.map((room) => roomLinks(room, client, feature))

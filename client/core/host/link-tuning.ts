@@ -35,6 +35,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
   return {
     configure: (settings) => {
       Object.assign(links.settings, settings)
+      // The new settings may let a link send now, or change its next deadline.
       for (const link of links.all.values()) {
         link.wake()
       }

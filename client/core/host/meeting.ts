@@ -79,8 +79,10 @@ export class Meeting {
     this.#client = client
 
     if (selection === undefined) {
+      // Share the room with the application or other meetings, if they are there already.
       this.#room = client.rooms.get(name) ?? client.makeRoom(name)
     } else if (isReservedName(name)) {
+      // Open a room of our own, and put the selection between its socket and its listener.
       this.#room = new ActiveRoom(name, client, {
         metadata: selection.metadata ?? NO_BYTES,
         firstJoinWithinMs: selection.joinTimeoutMs ?? JOIN_WITHIN_MS,
@@ -89,7 +91,7 @@ export class Meeting {
       })
 
       this.#roomListener = this.#room.connection.listener
-      this.#room.connection.listener = this.#filter(this.#roomListener, selection)
+      this.#room.connection.listener = this.#createSelectingListener(this.#roomListener, selection)
 
       if (!selection.keepsLinks) {
         roomsWithoutHold.add(this.#room)
@@ -123,23 +125,24 @@ export class Meeting {
     try {
       await this.#room.wait(signal, JOIN_WITHIN_MS)
     } catch (error) {
-      if (this.#successor === undefined) {
+      // Our room also closes if the application joins the same one. We then wait for that instead.
+      if (this.#applicationRoom === undefined) {
         throw error
       }
     }
 
-    await this.#successor?.wait(signal, deadlineMs - nowMs())
+    await this.#applicationRoom?.wait(signal, deadlineMs - nowMs())
   }
 
   /** The room of the same name that the application has joined, if it has replaced ours. */
-  get #successor(): ActiveRoom | undefined {
+  get #applicationRoom(): ActiveRoom | undefined {
     const room = this.#client.rooms.get(this.#room.name)
     return room !== this.#room && room?.isHidden === false ? room : undefined
   }
 
   /** Returns false if either the member or this client has left the room. */
   has(member: KnownMember): boolean {
-    return this.#find(member) === member
+    return this.#findMember(member) === member
   }
 
   /** Returns the peer's most recently joined endpoint in this room. */
@@ -149,9 +152,9 @@ export class Meeting {
 
   /** Opens a direct connection to a member. Does nothing if the member has left. */
   connect(endpoint: Endpoint): void {
-    const member = this.#find(endpoint)
+    const member = this.#findMember(endpoint)
     if (member !== undefined) {
-      this.#link(member)?.connect()
+      this.#ensureLink(member)?.connect()
     }
   }
 
@@ -178,7 +181,8 @@ export class Meeting {
     const others = (meetingCounts.get(this.#room) ?? 1) - 1
     meetingCounts.set(this.#room, others)
 
-    if (others === 0 && this.#room.isHidden) {
+    const isUnused = others === 0 && this.#room.isHidden
+    if (isUnused) {
       roomsWithoutHold.add(this.#room)
       void this.#room.leave()
     }
@@ -188,13 +192,15 @@ export class Meeting {
     return this.#hasLeft || this.#client.isClosed
   }
 
-  #find({ connectionId }: Endpoint): KnownMember | undefined {
+  #findMember({ connectionId }: Endpoint): KnownMember | undefined {
     return this.#isOver ? undefined : this.#room.connection.machine.roster.of(connectionId)
   }
 
   /** Returns the member's link. A selected member gets one when it is first needed. */
-  #link(member: KnownMember): PeerLink | undefined {
+  #ensureLink(member: KnownMember): PeerLink | undefined {
     const { links } = this.#client
+
+    // Passing on the member's arrival creates the link, also if an earlier link has ended.
     if (!this.#linked.has(member) || links.to(member) === undefined) {
       this.#linked.add(member)
       this.#roomListener?.arrived(member)
@@ -204,28 +210,29 @@ export class Meeting {
   }
 
   /** Holds back each member's arrival from the room until one of us wants a link to the other. */
-  #filter(room: RoomListener, selection: MemberSelection): RoomListener {
+  #createSelectingListener(room: RoomListener, selection: MemberSelection): RoomListener {
     // The feature gets no more calls once the meeting is over.
-    const feature = () => (this.#isOver ? undefined : selection)
+    const activeSelection = () => (this.#isOver ? undefined : selection)
 
-    const consider = (member: KnownMember) => {
+    const requestAcceptance = (member: KnownMember) => {
       room.described(member) // This checks the member's user before the feature sees it.
-      this.#acceptance.set(member, feature()?.accept(member) ?? Promise.resolve(false))
+      this.#acceptance.set(member, activeSelection()?.accept(member) ?? Promise.resolve(false))
     }
 
     return {
       ...room,
-      arrived: consider,
-      described: consider,
+      arrived: requestAcceptance,
+      described: requestAcceptance,
       received: async (as, member, payload) => {
         if (as === 'broadcast') {
           return this.#client.dropped('unexpected')
         }
 
+        // The member wants a link. We copy its message, because we may have to wait for `accept`.
         const copy = payload.slice()
         const isAccepted = await this.#acceptance.get(member)
         if (isAccepted && this.has(member)) {
-          this.#link(member)
+          this.#ensureLink(member)
           room.received(as, member, copy)
         }
       },
@@ -233,9 +240,10 @@ export class Meeting {
         room.entered(isRejoin)
 
         if (isRejoin) {
-          return feature()?.interrupted?.(false)
+          return activeSelection()?.interrupted?.(false)
         }
 
+        // On the first join, wait until the feature has decided about everyone who is there.
         await Promise.all(this.members.map((member) => this.#acceptance.get(member)))
 
         if (this.state !== 'closed') {
@@ -244,18 +252,18 @@ export class Meeting {
       },
       interrupted: () => {
         room.interrupted()
-        feature()?.interrupted?.(true)
+        activeSelection()?.interrupted?.(true)
       },
       departed: (member, departure) => {
         if (this.#linked.has(member)) {
           room.departed(member, departure)
         }
 
-        feature()?.memberLeft?.(member)
+        activeSelection()?.memberLeft?.(member)
       },
       ended: (reason, cause, edge) => {
         room.ended(reason, cause, edge)
-        feature()?.closed?.(reason)
+        activeSelection()?.closed?.(reason)
       },
     }
   }

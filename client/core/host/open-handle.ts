@@ -1,5 +1,9 @@
 // Implements the `open…` functions of features, so that they all share, wait, fail and close in the
 // same way (see base/handles.ts).
+//
+// The *thing* is what a feature opens, such as a topic or a document. All calls with the same key
+// share it, and each gets its own *handle* on it. The thing's *resource* tracks its state and its
+// handles, and ends when the last handle has closed.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents } from '../api.ts'
@@ -53,6 +57,7 @@ interface OpenThing {
     'state' | 'released' | 'closed' | 'end' | 'timeoutError'
   >
   readonly settings: Settings
+  /** The result of `create`. */
   thing?: Promise<unknown>
 }
 
@@ -88,12 +93,12 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     ended.throwIfAborted()
 
     const previous = openThings.get(key)
-    const shared = previous?.resource.state === 'closed' ? undefined : previous
-    if (shared !== undefined) {
-      checkSameSettings(title, settings, shared.settings)
+    const existing = previous?.resource.state === 'closed' ? undefined : previous
+    if (existing !== undefined) {
+      checkSameSettings(title, settings, existing.settings)
     }
 
-    entry = shared ?? { resource: createResource(opening, openThings, key), settings }
+    entry = existing ?? { resource: createResource(opening, openThings, key), settings }
     openThings.set(key, entry)
 
     // The handle closes if the caller gives up, or if its parent closes.
@@ -118,12 +123,13 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       await entry.thing.catch((failure) => {
         void resource.end(failure)
       })
-      const hasFailed = resource.released !== undefined
+
+      const hasResourceEnded = resource.released !== undefined
       await handle.close()
 
       // The first caller may have failed for a reason of its own, such as a used invitation, so we
       // try again with our arguments.
-      if (shared !== undefined && hasFailed) {
+      if (existing !== undefined && hasResourceEnded) {
         return open(ended)
       }
 
@@ -132,11 +138,11 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   }
 
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
-  const late = () => entry?.resource.timeoutError?.(limits.timeoutMs)
+  const timeoutError = () => entry?.resource.timeoutError?.(limits.timeoutMs)
 
   return within(
     `opening ${title}`,
-    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, late },
+    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, late: timeoutError },
     open,
   )
 }
@@ -174,6 +180,7 @@ function createResource<Events extends HandleEvents>(
   return resource
 }
 
+/** Returns the open things of a feature, by key. */
 const getOpenThings = oncePer((host: FeatureHost) => {
   const openThings = new Map<string, OpenThing>()
   const endAll = () => {

@@ -17,10 +17,12 @@ export interface ReportSource {
   readonly suite: Suite
   /** Aborts when the client has closed. */
   readonly signal: AbortSignal
+  /** Totals of messages and bytes over all links. */
   readonly counts: Readonly<DeliveryCounts>
   readonly rooms: readonly RoomLinks[]
   /** Undefined until a feature is open. */
   readonly extensions: Extensions | undefined
+  /** Keyed by connection id. */
   readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
   setTracer(tracer: Tracer): void
   readonly onEdge: On<EdgeEvents>
@@ -46,7 +48,8 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
       attachMeter(link, client)
 
       const isReachable = link.isReachable && !link.isClosed
-      const path = links.direct?.receivedAtMs(link) === undefined ? 'relay' : 'direct'
+      const isDirectOpen = links.direct?.receivedAtMs(link) !== undefined
+      const path = isDirectOpen ? 'direct' : 'relay'
       pathChanged(link.connectionId, isReachable ? path : undefined)
       linkUsed(link)
     }

@@ -53,7 +53,8 @@ export function getApplicationRoom(
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   }
 
-  return roomAccess(clientOf(room), room.name, room.state !== 'closed')
+  const isOpen = room.state !== 'closed'
+  return roomAccess(clientOf(room), room.name, isOpen)
 }
 
 /** The result stays valid for as long as any handle keeps the room open. */
@@ -78,6 +79,7 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
         admitContent(view, member, (peer) => emit(view.shared, peer), refuse)
       }
     },
+    // The event passes through the same queue as the member's messages, so it follows its `join`.
     emitAbout: (member, emit) =>
       view?.admit({
         from: member,

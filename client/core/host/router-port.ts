@@ -1,4 +1,7 @@
 // Gives a message router access to the client's own channels.
+//
+// A router is a feature that carries the application's messages by other means than a link, as mail
+// does.
 
 import type { PeerId } from '../base/types.ts'
 import { reject } from '../channels/messages.ts'
@@ -9,6 +12,8 @@ import { BLOCKED } from '../room/blocked-peers.ts'
 export function createRouterPort(client: WaypostClient): RouterPort {
   return {
     deliver: (parties, data, via, handling) => {
+      // The message has not come from a particular endpoint, so the peer id stands in for its
+      // connection id.
       const id = parties.from.id as PeerId
       const message = client.decode({ id, connectionId: id }, data, via, handling)
       if (message === undefined) {
@@ -35,6 +40,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
         return client.links.blocked.has(peer)
       }
 
+      // A persistent identity keeps its blocked peers in the storage, which other tabs change too.
       const mark = await storage?.get(BLOCKED + peer).catch(() => undefined)
       return mark !== undefined
     },

@@ -1,6 +1,7 @@
-// Starts a session that this device can recognize later. Other peers see our connection id in a
-// room, so they can use it to name one particular device of an identity without asking us first.
-// Agreements assign votes to devices in this way.
+// Starts a session that this device can recognize later. Each client has a random session, whose
+// text form is its connection id. Other peers see that id in a room, so they can use it to name one
+// particular device of an identity without asking us first. The feature `agreement` assigns votes
+// to devices in this way.
 //
 // The first bit of a connection id is 0 on the device that generated the identity, and 1 on all
 // others. The original device therefore needs to store nothing, while the others store the ids that
@@ -28,6 +29,7 @@ function belongsToOriginalDevice(connectionId: string): boolean {
   return firstByte !== undefined && firstByte < FIRST_BIT
 }
 
+/** `isOriginal` is true on the device that generated the identity. */
 export async function withDeviceSession(
   suite: Suite,
   peer: Peer,
@@ -44,12 +46,12 @@ export async function withDeviceSession(
     return { ...identity, isOwnConnection: async (id) => belongsToOriginalDevice(id) }
   }
 
-  const stored = storeConnection(storage, identity.connectionId)
+  const storing = storeConnection(storage, identity.connectionId)
 
   // A full disk must not prevent connecting. `isOwnConnection` reports the failure.
-  stored.catch(() => {})
+  storing.catch(() => {})
 
-  const isOwnConnection = (id: string) => stored.then(() => recognizeConnection(storage, id))
+  const isOwnConnection = (id: string) => storing.then(() => recognizeConnection(storage, id))
   return { ...identity, isOwnConnection }
 }
 
@@ -62,6 +64,7 @@ async function storeConnection(storage: Storage, id: string): Promise<void> {
     [`${RECENT_FOLDER}${count}/${id}`, NO_BYTES],
   ])
 
+  // Delete the ids that are no longer recent.
   if (count >= RECENT_CONNECTIONS_MAX) {
     const oldest = await storage.list(`${RECENT_FOLDER}${count - RECENT_CONNECTIONS_MAX}/`)
     for (const [key] of oldest) {
@@ -72,6 +75,7 @@ async function storeConnection(storage: Storage, id: string): Promise<void> {
   await storage.commit(changes)
 }
 
+/** Resolves to true if this device has used the id, and then keeps the id permanently. */
 async function recognizeConnection(storage: Storage, id: string): Promise<boolean> {
   if ((await storage.get(NAMED_FOLDER + id)) !== undefined) {
     return true

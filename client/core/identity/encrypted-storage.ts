@@ -22,7 +22,9 @@ import type { Changes, Entry, EntryRange, LockOptions, Processes, Storage } from
 export interface StoredIdentity {
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
+  /** True if a passphrase is needed too. */
   readonly locked: boolean
+  /** The identity's encrypted secrets. */
   readonly sealed: Uint8Array
   readonly key: SubtleKey
 }
@@ -84,7 +86,7 @@ export function reportEviction(database: Database): WaypostError {
   return error
 }
 
-/** A fencing token. See `Storage.fence`. */
+/** A fencing token. Only the latest token of each name may write. See `Storage.fence`. */
 export interface Fence {
   readonly name: string
   readonly token: string
@@ -141,6 +143,7 @@ export async function encryptedStorage(
     // Encryption starts at once, and overlaps with the earlier commits.
     const preparing = prepare()
     const writing = commits.run(async () => work(await preparing))
+    // Awaiting both keeps a failed encryption from being an unhandled rejection while it is queued.
     await Promise.all([preparing, writing])
 
     return writing
@@ -243,6 +246,7 @@ async function readFolder(
   folder: string,
   { after, before, limit }: EntryRange = {},
 ): Promise<readonly Entry[]> {
+  // The row keys of a folder begin with its encrypted name, and '~' sorts after all of them.
   const prefix = await encryption.encryptKey(folder)
   const from = after === undefined ? prefix : nextRowKey(await encryption.encryptKey(after))
   const to = before === undefined ? `${prefix}~` : await encryption.encryptKey(before)
@@ -250,6 +254,7 @@ async function readFolder(
   const rows = await database.read(from, to, limit)
   const entries = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
 
+  // A row that cannot be decrypted is damaged, and is left out.
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
@@ -258,6 +263,7 @@ async function readFolder(
  * awaiting the result.
  */
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
+  // An undefined value is a deletion, which needs only the encrypted key.
   const entries = [...changes].map(
     ([key, value]) => [key, value && encodeEntry(key, value)] as const,
   )

@@ -16,7 +16,9 @@ import type { Database, Device } from './encrypted-storage.ts'
 import type { ManagedClient } from './identity.ts'
 import { type Changes, type Storage, storageBelow } from './storage.ts'
 
-/** Prefixes of storage keys, each followed by a peer id. */
+// The next four constants are prefixes of storage keys, each followed by a peer id.
+
+/** The root of a key that has been replaced. */
 export const FORMER = 'identity/former/'
 /** The root that an unfinished replacement was moving documents to. */
 export const ATTEMPTED = 'identity/attempted/'
@@ -44,13 +46,20 @@ export async function storageOfKey(storage: Storage, id: string, hasFormer: bool
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
 export async function leftoverDeletions(storage: Storage, id: string): Promise<Changes> {
-  const isUsable = (key: string) =>
-    (USER_DATA.test(key) && !key.startsWith(ATTEMPTED)) || key.startsWith(keyFolder(id))
+  const isUsable = (key: string) => {
+    const isLastingUserData = USER_DATA.test(key) && !key.startsWith(ATTEMPTED)
+    return isLastingUserData || key.startsWith(keyFolder(id))
+  }
 
   const entries = await storage.list('')
   const unusable = entries.filter(([key]) => !isUsable(key))
   return new Map(unusable.map(([key]) => [key, undefined]))
 }
+
+// ---- telling other tabs -------------------------------------------------------------------------
+
+/** Is announced in place of an id if the identity has been deleted. */
+const DELETED = ''
 
 const openIdentityChannel = (device: Device, name: string) =>
   openTabChannel(`waypost identity ${name} ${device.where}`)
@@ -61,11 +70,14 @@ const openIdentityChannel = (device: Device, name: string) =>
  */
 export function announce(device: Device, name: string, id?: string): void {
   const channel = openIdentityChannel(device, name)
-  channel?.postMessage(id ?? '')
+  channel?.postMessage(id ?? DELETED)
   channel?.close()
 }
 
-/** Resolves to the reason why clients with this id must close. */
+/**
+ * Watches for the identity to be replaced, deleted or evicted. `ended` then resolves to the error
+ * with which the clients with this id must close.
+ */
 export function watchEnd(device: Device, database: Database, name: string, id: string) {
   const channel = openIdentityChannel(device, name)
 
@@ -77,7 +89,7 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
     if (channel !== undefined) {
       channel.onmessage = ({ data: currentId }) => {
         if (currentId !== id) {
-          resolve(currentId ? replacedError() : signedOutError())
+          resolve(currentId === DELETED ? signedOutError() : replacedError())
         }
       }
     }
@@ -98,6 +110,8 @@ export const signedOutError = () =>
 
 export const replacedError = () =>
   identityError('identity-replaced', 'this identity has been replaced')
+
+// ---- signing out --------------------------------------------------------------------------------
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
@@ -138,7 +152,9 @@ export async function waitUntilSent(
     return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
   }
 
-  const endMs = nowMs() + timeoutMs
+  const deadlineMs = nowMs() + timeoutMs
+
+  // Make the features send what they have, and then poll the storage until nothing is left.
   await Promise.all([
     attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
     attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
@@ -155,7 +171,7 @@ export async function waitUntilSent(
     if (unsent === '') {
       return
     }
-  } while (nowMs() < endMs && !client.isClosed)
+  } while (nowMs() < deadlineMs && !client.isClosed)
 
   throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',

@@ -12,12 +12,16 @@ import {
 } from '../../../protocol/core/identity/secret-format.ts'
 import type { IdentitySecret } from '../api.ts'
 
+/** The delay that we suggest after a temporary failure of `secret()`. */
+const RETRY_MS = 1_000
+
 /**
  * There is no timeout, because `secret()` may be waiting for the user. Errors never quote the
  * answer, which may be a real secret.
  */
 export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promise<Uint8Array> {
   const answer = await callSecret(source)
+  // The secret is either raw bytes, or a text that consists of a prefix and base64url.
   const text = typeof answer === 'string' ? answer.trim() : ''
   const isPrefixed = text.startsWith(IDENTITY_SECRET_PREFIX)
   const bytes = isPrefixed ? fromBase64url(text.slice(IDENTITY_SECRET_PREFIX.length)) : answer
@@ -44,8 +48,7 @@ function describeAnswer(answer: unknown): string {
   return `a value of type ${typeof answer}`
 }
 
-const RETRY_MS = 1_000
-
+/** Resolves to what `secret()` has returned, or to its body if that is a `Response`. */
 async function callSecret(source: IdentitySecret): Promise<unknown> {
   let answer: unknown
   try {

@@ -1,5 +1,8 @@
 // The identity of this client: its key, its peer id (a hash of the key), and the id of this
 // connection.
+//
+// An identity is either *persistent*, and stored on the device, or *ephemeral*. An *endpoint* is
+// one running client of an identity, such as a tab.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -36,7 +39,8 @@ function loadSuite(): Promise<Suite> {
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
-  // Deno 2.9 has ML-DSA but cannot sign with a context, so there we rely on a trial.
+  // Deno 2.9 has ML-DSA but cannot sign with a context, so there we test the algorithms
+  // instead of asking `SubtleCrypto.supports`.
   const platform = subtle?.constructor as { supports?: Supports } | undefined
   const supports = 'Deno' in globalThis ? undefined : platform?.supports?.bind(platform)
 
@@ -54,6 +58,7 @@ function loadSuite(): Promise<Suite> {
 
 export interface Identity {
   readonly id: PeerId
+  /** The id as bytes. */
   readonly bytes: Uint8Array
   readonly key: IdentityKey
   /** Identifies this endpoint. It stays the same across reconnects, and changes with a reload. */
@@ -127,6 +132,7 @@ export interface SignOutHooks {
   leave?(): Promise<unknown>
 }
 
+/** The part of a client that signing out needs. */
 export interface ManagedClient {
   readonly parts: { readonly network: string; readonly login?: Login | undefined }
   readonly isClosed: boolean
@@ -143,6 +149,7 @@ export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'sto
   return { identity: await withSession(suite, peer), release: async () => {} }
 }
 
+/** Gives a key a new random session, which makes it the identity of one endpoint. */
 export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {
   const sessionSecret = suite.random(SESSION_BYTES)
   const session = await sessionOf(suite.hash, id, sessionSecret)

@@ -33,6 +33,7 @@ const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
 /** Chromium refuses to open a database while it is deleting the site's data (December 2026). */
 const REOPEN_RETRIES = 8
 const REOPEN_RETRY_MS = 250
+const NO_RETRIES = 0
 
 /** Signing out also deletes the database. This delay lets its announcement arrive first. */
 const EVICTION_CHECK_DELAY_MS = 250
@@ -63,12 +64,13 @@ export const browserDevice: Device = {
 
 /** Resolves to undefined, and creates nothing, if the identity has no database. */
 export async function openExistingDatabase(name: string): Promise<Database | undefined> {
-  const connection = await attempt('IndexedDB', () => openExisting(PREFIX + name, 0))
+  const connection = await attempt('IndexedDB', () => openExisting(PREFIX + name, NO_RETRIES))
   return connection && new IndexedDb(name, connection)
 }
 
 class IndexedDb implements Database {
   readonly #name: string
+  /** Includes the store with the random name, and so identifies this database. */
   readonly #storeNames: string
   /** Undefined while the connection is lost. */
   #connection: IDBDatabase | undefined
@@ -102,6 +104,8 @@ class IndexedDb implements Database {
   }
 
   /**
+   * A fence lets only the holder of its latest token write (see `Storage.fence`).
+   *
    * We check the fence without reading it from the database. Reading would keep the transaction
    * open until this page has seen the result, and a page that freezes just then would block all
    * other tabs. Instead, each token has a row of its own, and a unique index allows one row per
@@ -124,6 +128,7 @@ class IndexedDb implements Database {
     return isAccepted(writing)
   }
 
+  /** Replaces the row of the fence's previous token with that of this one. */
   async raise(fence: Fence): Promise<void> {
     await this.#transact('readwrite', (store) => {
       const prefix = `${FENCE_ROW}${fence.name} `
@@ -138,6 +143,8 @@ class IndexedDb implements Database {
   ): Promise<() => void> {
     return new Promise((resolve, reject) => {
       let isGranted = false
+      // The browser holds the lock until the promise from this callback resolves, so the caller
+      // gets its `resolve` as the function that releases the lock.
       const hold = () => {
         isGranted = true
         return new Promise<void>((release) => resolve(release))
@@ -156,14 +163,16 @@ class IndexedDb implements Database {
     this.#connection?.close()
   }
 
+  // ---- the connection ---------------------------------------------------------------------------
+
   #adopt(connection: IDBDatabase): void {
-    const lost = () => {
+    const onLost = () => {
       this.#discard(connection)
       setTimeout(() => this.#checkForEviction(), EVICTION_CHECK_DELAY_MS)
     }
 
-    connection.onclose = lost
-    connection.onversionchange = lost
+    connection.onclose = onLost
+    connection.onversionchange = onLost
     this.#connection = connection
   }
 
@@ -196,6 +205,8 @@ class IndexedDb implements Database {
 
   async #openSameDatabase(): Promise<IDBDatabase> {
     const connection = await attempt('IndexedDB', () => openExisting(PREFIX + this.#name))
+
+    // The database has been deleted, and another tab may have created a new one of the same name.
     if (connection === undefined || listStores(connection) !== this.#storeNames) {
       connection?.close()
       throw reportEviction(this)
@@ -203,6 +214,7 @@ class IndexedDb implements Database {
 
     this.#adopt(connection)
 
+    // `close` was called while we were opening the connection.
     if (this.#isClosed) {
       connection.close()
     }
@@ -272,6 +284,8 @@ async function openExisting(
   retriesLeft = REOPEN_RETRIES,
 ): Promise<IDBDatabase | undefined> {
   const request = indexedDB.open(name)
+
+  // The browser asks for an upgrade only if it has just created the database. We undo that.
   let isMissing = false
   request.onupgradeneeded = () => {
     isMissing = true

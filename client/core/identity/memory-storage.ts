@@ -9,7 +9,7 @@ export function memoryStorage(): Storage {
   // The first collator of a page takes more than 10 ms to create, so it must not be created during
   // `connect()`.
   let collator: Intl.Collator | undefined
-  const order = (one: string, other: string) => {
+  const compareKeys = (one: string, other: string) => {
     collator ??= new Intl.Collator('en', { numeric: true })
     if (one === other) {
       return 0
@@ -24,9 +24,9 @@ export function memoryStorage(): Storage {
     list: async (folder, { after, before, limit } = {}) =>
       [...values]
         .filter(([key]) => key.startsWith(folder))
-        .filter(([key]) => after === undefined || order(key, after) > 0)
-        .filter(([key]) => before === undefined || order(key, before) < 0)
-        .sort(([one], [other]) => order(one, other))
+        .filter(([key]) => after === undefined || compareKeys(key, after) > 0)
+        .filter(([key]) => before === undefined || compareKeys(key, before) < 0)
+        .sort(([one], [other]) => compareKeys(one, other))
         .slice(0, limit)
         .map(([key, value]) => [key, value.slice()]),
     commit: async (changes) => {
@@ -39,6 +39,7 @@ export function memoryStorage(): Storage {
       }
     },
     lock: async (name) => {
+      // Callers form a chain, in which each one waits for its predecessor to release the lock.
       const earlier = locks.get(name)
       const { promise, resolve } = Promise.withResolvers<void>()
       locks.set(name, promise)

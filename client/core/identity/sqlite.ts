@@ -25,33 +25,8 @@ import {
   reportEviction,
   type StoredIdentity,
 } from './encrypted-storage.ts'
+import type { Connection, Files, Process, Sqlite } from './node-modules.ts'
 import type { Processes } from './storage.ts'
-
-interface Sqlite {
-  readonly DatabaseSync: new (path: string) => Connection
-}
-interface Connection {
-  exec(sql: string): void
-  prepare(sql: string): Statement
-  close(): void
-}
-interface Statement {
-  all(...values: unknown[]): readonly unknown[]
-  run(...values: unknown[]): { readonly changes: number | bigint }
-}
-interface Files {
-  existsSync(path: string): boolean
-  mkdirSync(path: string, options: { recursive: true; mode: number }): unknown
-  openSync(path: string, flags: string, mode: number): number
-  closeSync(file: number): void
-  readdirSync(path: string): string[]
-  statSync(path: string, options: { throwIfNoEntry: false }): { readonly ino: number } | undefined
-  rmSync(path: string, options: { force: true }): void
-}
-interface Process {
-  readonly versions?: { readonly node?: string }
-  getBuiltinModule?(name: string): unknown
-}
 
 const SUFFIX = '.sqlite'
 const KEY_BYTES = 32
@@ -69,6 +44,7 @@ const PURGE_DELAY_MS = 1_000
 /** SQLite's error codes for a corrupt file and for a file that is not a database. */
 const DAMAGED_CODES = [11, 26]
 const BUSY_CODE = 5
+const NO_LIMIT = -1
 
 const SETUP = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
@@ -126,9 +102,10 @@ function createDevice(
       }),
     erase: (name) =>
       attempt('SQLite', () => {
-        const own = escapeName(name) + SUFFIX
+        // The prefix also matches the write-ahead log and the lock files.
+        const prefix = escapeName(name) + SUFFIX
         for (const file of listFiles()) {
-          if (file.startsWith(own)) {
+          if (file.startsWith(prefix)) {
             files.rmSync(`${directory}/${file}`, { force: true })
           }
         }
@@ -142,13 +119,15 @@ class SqliteDatabase implements Database {
     tryLock: (name) => this.#tryLock(name),
   }
   readonly #files: Files
+  /** Identifies the file that we have opened, so that we notice if it is deleted or replaced. */
   readonly #inode: number | undefined
   readonly #DatabaseSync: Sqlite['DatabaseSync']
   readonly #path: string
   readonly #subtle: Subtle
   readonly #connection: Connection
   readonly #isDamaged: boolean = false
-  #purge: Alarm | undefined
+  /** Set while the write-ahead log holds rows that we have yet to purge. */
+  #purgeAlarm: Alarm | undefined
 
   constructor(DatabaseSync: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
     this.#files = files
@@ -174,6 +153,7 @@ class SqliteDatabase implements Database {
       return 'damaged'
     }
 
+    // The end of a range is exclusive, so this range holds exactly one key.
     const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
@@ -188,7 +168,7 @@ class SqliteDatabase implements Database {
     })
   }
 
-  read(from: string, to: string, limit = -1): Promise<readonly Row[]> {
+  read(from: string, to: string, limit = NO_LIMIT): Promise<readonly Row[]> {
     const sql =
       'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
     return attempt(
@@ -220,6 +200,7 @@ class SqliteDatabase implements Database {
     return this.#files.statSync(this.#path, { throwIfNoEntry: false })?.ino
   }
 
+  /** Resolves to false, and changes nothing, if a newer token has replaced that of the fence. */
   #commit(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
@@ -253,11 +234,11 @@ class SqliteDatabase implements Database {
   }
 
   /**
-   * While another connection uses the log, we try again later, because waiting for it would block
-   * the thread.
+   * Empties the write-ahead log after a delay. While another connection uses the log, we try again
+   * later, because waiting for it would block the thread.
    */
   #purgeSoon(): void {
-    this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => {
+    this.#purgeAlarm ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => {
       this.#connection.exec('PRAGMA busy_timeout = 0')
 
       if (this.#purgeLog() === 'busy') {
@@ -269,8 +250,8 @@ class SqliteDatabase implements Database {
   }
 
   #purgeLog(): 'busy' | undefined {
-    this.#purge?.cancel()
-    this.#purge = undefined
+    this.#purgeAlarm?.cancel()
+    this.#purgeAlarm = undefined
 
     try {
       const [result] = this.#connection.prepare('PRAGMA wal_checkpoint(TRUNCATE)').all()
@@ -352,7 +333,7 @@ class SqliteDatabase implements Database {
   }
 
   close(): void {
-    if (this.#purge !== undefined) {
+    if (this.#purgeAlarm !== undefined) {
       this.#purgeLog()
     }
 
@@ -360,6 +341,7 @@ class SqliteDatabase implements Database {
   }
 }
 
+/** The layout is a byte for `locked`, the id, the AES key, and the encrypted secrets. */
 export async function encodeIdentity(
   subtle: Subtle,
   { id, locked, sealed, key }: StoredIdentity,

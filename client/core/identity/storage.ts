@@ -72,7 +72,7 @@ export interface EntryRange {
 
 /**
  * Returns a view of the storage that is limited to one folder. Keys in the view are relative to
- * that folder, except those that match `outside`.
+ * that folder, except those that match `outside`, which are passed on unchanged.
  */
 export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
   const { processes } = storage
@@ -95,6 +95,7 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
     commit: withPrefixes((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
     fence: async (name, onLost) => withPrefixes(await storage.fence(folder + name, onLost)),
+    // Only the locks are scoped. `watch` still reports the commits to any folder.
     processes: processes && { ...processes, tryLock: (name) => processes.tryLock(folder + name) },
   }
 }

@@ -1,6 +1,8 @@
 // A circuit connects two endpoints through a third peer, without the edge. To the link it looks
 // like a room with two members: it relays encrypted records, and the signals for a direct
 // connection.
+//
+// An *endpoint* is one running client of a peer, and the *link* is our encrypted connection to it.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
@@ -29,11 +31,11 @@ export class Circuit implements Relay {
   readonly sentHello = undefined
   /** A circuit has no roster from the edge, so it reports no rights for either endpoint. */
   readonly machine = { roster: { access: new Map() } }
-  /** The link calls this while the circuit is confirmed. */
+  /** The `onStall` of `confirm`. The link calls it when its messages do not get through. */
   declare unanswered: () => void
   readonly #links: Links
   readonly #forward: Forward
-  readonly #changed: (link: PeerLink) => void
+  readonly #onChange: (link: PeerLink) => void
   readonly #path: RelayPath
   readonly #link: PeerLink
 
@@ -42,8 +44,9 @@ export class Circuit implements Relay {
     forward: Forward,
     { network, identity }: ClientParts,
     links: Links,
-    changed: (link: PeerLink) => void,
+    onChange: (link: PeerLink) => void,
   ) {
+    // The link expects a member of a room. The fields that only an edge would fill in stay empty.
     const member: KnownMember = {
       id,
       connectionId,
@@ -60,11 +63,14 @@ export class Circuit implements Relay {
     this.network = network
     this.#links = links
     this.#forward = forward
-    this.#changed = changed
+    this.#onChange = onChange
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
 
+    // `arrived` marks the link as verified, because it trusts rooms. But only the relay peer
+    // vouches for this endpoint's id, so we restore the earlier state.
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
-    this.#link = links.arrived(this, member, false)
+    const isVisible = false
+    this.#link = links.arrived(this, member, isVisible)
     this.#link.isUnverified = isUnverified
     this.#link.limitWindow(WINDOW_BYTES)
   }
@@ -73,12 +79,14 @@ export class Circuit implements Relay {
     return this.#path
   }
 
+  /** Forwards what the link sends. The other inputs concern only real rooms. */
   dispatch(input: RoomClientInput): void {
     if (input.kind === 'relay' || input.kind === 'signal') {
       this.#forward(input.kind, input.payload)
     }
   }
 
+  /** Handles the bytes that the other end has forwarded. */
   receive(as: 'relay' | 'signal', bytes: Uint8Array): void {
     if (as === 'relay') {
       this.#link.relayed(this, bytes)
@@ -95,7 +103,7 @@ export class Circuit implements Relay {
   confirm(onStall: () => void): void {
     this.unanswered = onStall
     this.#link.confirmedCircuit = this
-    this.#changed(this.#link)
+    this.#onChange(this.#link)
   }
 
   /**
@@ -121,6 +129,6 @@ export class Circuit implements Relay {
       this.#link.confirmedCircuit = undefined
     }
 
-    this.#changed(this.#link)
+    this.#onChange(this.#link)
   }
 }

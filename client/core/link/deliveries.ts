@@ -1,12 +1,18 @@
 // Tracks the reliable messages that a link is sending, and settles the promise of each one when the
 // link machine reports its outcome.
+//
+// A *link* is the connection to one remote client. Each message has a *token*, the number by which
+// the machine refers to it. It travels in a *lane*, and the application's lane is `control`.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { LinkVia } from '../base/types.ts'
 
-type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
+/** The message was acknowledged, and has taken this path. */
+type Delivered = { readonly via: LinkVia }
+
+type DeliveryFailure = 'timeout' | 'abandoned' | Rejection
 
 interface Delivery {
   readonly lane: Lane
@@ -64,14 +70,17 @@ export class Deliveries {
   }
 
   /**
+   * Counts the outcome of a message, and settles its promise.
+   *
    * A peer that closes its page usually leaves some of our own messages unacknowledged, such as
    * presence and the greetings of features. It no longer needs them, so once it `hasLeft`, only the
    * application's messages count as failed.
    */
-  settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
+  settle(token: number, outcome: Delivered | DeliveryFailure, hasLeft = false): void {
     const delivery = this.#open.get(token)
     const isDelivered = typeof outcome === 'object'
-    const wasNeeded = !hasLeft || delivery?.lane === 'control'
+    const isOfApplication = delivery?.lane === 'control'
+    const wasNeeded = !hasLeft || isOfApplication
 
     if (isDelivered) {
       this.#counts.delivered++
@@ -80,7 +89,7 @@ export class Deliveries {
     }
 
     if (delivery === undefined) {
-      return
+      return // The sender has aborted the call.
     }
 
     this.#open.delete(token)
@@ -98,7 +107,7 @@ export class Deliveries {
     this.#isClosing = true
   }
 
-  #toError(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
+  #toError(outcome: DeliveryFailure): WaypostError {
     if (outcome === 'timeout') {
       return new WaypostError(
         'timeout',

@@ -1,10 +1,12 @@
 // Performs the asynchronous cryptography that the key exchange machine requests, and holds the
 // resulting sessions. It makes no decisions itself.
+//
+// A *task* is one side of a handshake, whose messages are M1, M2 and M3, or of a *join*, which
+// extends a session to another path. A *session* is the set of keys from one handshake, and has the
+// id of the task that established it.
 
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
-import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -14,12 +16,6 @@ import {
   type Role,
   type Session,
 } from '../../../protocol/core/session/handshake/session.ts'
-import {
-  HANDSHAKES_BURST,
-  HANDSHAKES_OF_PEER_BURST,
-  HANDSHAKES_OF_PEER_PER_SECOND,
-  HANDSHAKES_PER_SECOND,
-} from '../../../protocol/core/session/key-exchange/limits.ts'
 import type {
   KeyExchangeEffect,
   TaskResult,
@@ -32,7 +28,9 @@ import { LaterKeys, type Task } from './later-keys.ts'
 export interface LiveSession {
   readonly id: number
   readonly role: Role
+  /** Encrypts and decrypts with these keys. */
   readonly layer: RecordLayer
+  /** When the handshake was completed. */
   readonly sinceMs: number
   /** Creates the keys for additional paths and key updates when they are first needed. */
   later(): Promise<LaterKeys>
@@ -74,9 +72,10 @@ export class HandshakeTasks {
     return this.#sessions.get(id)
   }
 
+  /** Starts a task. If that fails, the machine gets the result `impossible`. */
   begin(effect: Begin, path: Path): void {
     // The failure is reported to the machine below, which tries again later.
-    const task = this.#begin(effect, path).catch(() => undefined)
+    const task = this.#createTask(effect, path).catch(() => undefined)
     this.#tasks.set(effect.task, task)
 
     void task.then((begun) => {
@@ -91,13 +90,13 @@ export class HandshakeTasks {
    * the task would answer both.
    */
   feed(id: number, bytes: Uint8Array): void {
-    const begun = this.#tasks.get(id)
-    if (begun === undefined) {
+    const pending = this.#tasks.get(id)
+    if (pending === undefined) {
       return
     }
 
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
-    const received = begun.then(async (task) => {
+    const received = pending.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id)) {
         const result = await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' }))
         this.#report(id, result)
@@ -109,12 +108,14 @@ export class HandshakeTasks {
     this.#tasks.set(id, received)
   }
 
+  /** Releases a task, once it has finished with the message that it is processing. */
   end(id: number): void {
     const task = this.#tasks.get(id)
     this.#tasks.delete(id)
     void task?.then((begun) => begun?.close?.())
   }
 
+  /** Erases the keys of a session. */
   retire(id: number): void {
     const session = this.#sessions.get(id)
     this.#sessions.delete(id)
@@ -144,8 +145,9 @@ export class HandshakeTasks {
   }
 
   /** Resolves to undefined if the task cannot be started. */
-  async #begin(effect: Begin, path: Path): Promise<Task | undefined> {
+  async #createTask(effect: Begin, path: Path): Promise<Task | undefined> {
     const { task } = effect
+    // A handshake creates a session, whereas a join names the session that it extends.
     if (!('session' in effect)) {
       return effect.as === 'dial' ? this.#initiate(task, path) : this.#respond(task, path)
     }
@@ -160,6 +162,7 @@ export class HandshakeTasks {
 
   async #initiate(id: number, path: Path): Promise<Task> {
     const { suite, identity, peer } = this.#options
+    // If our M1 has reached the peer together with our join, we continue that handshake.
     const hello = path.sentHello
     const binding = path.binding('initiator')
     const initiator = await Initiator.start(suite, { identity, peer, binding, hello })
@@ -172,11 +175,12 @@ export class HandshakeTasks {
           return answer
         }
 
+        // The peer has repeated M2, so our M3 may have been lost.
         if (answer.kind === 'again') {
           return { kind: 'repeat', bytes: answer.m3 }
         }
 
-        return this.#established(id, answer.session, answer.m3)
+        return this.#storeSession(id, answer.session, answer.m3)
       },
       close: () => initiator.close(),
     }
@@ -202,7 +206,7 @@ export class HandshakeTasks {
         }
 
         if (equalBytes(answer.session.peer, peer)) {
-          return this.#established(id, answer.session, undefined)
+          return this.#storeSession(id, answer.session, undefined)
         }
 
         // The peer proved its identity, but it is not the peer that the room announced.
@@ -213,7 +217,7 @@ export class HandshakeTasks {
     }
   }
 
-  #established(id: number, session: Session, reply: Uint8Array | undefined): TaskResult {
+  #storeSession(id: number, session: Session, reply: Uint8Array | undefined): TaskResult {
     const { suite } = this.#options
     const { role } = session
     const layer = new RecordLayer(suite, session)
@@ -233,44 +237,5 @@ export class HandshakeTasks {
 
     this.#sessions.set(id, { id, role, layer, sinceMs, later, close })
     return { kind: 'established', role, reply }
-  }
-}
-
-const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
-const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
-/**
- * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket
- * refills, so only full buckets are evicted.
- */
-const PEERS_MAX = 256
-
-/**
- * Limits the rate at which handshakes are answered, both in total and for each peer, so that one
- * peer cannot lock out the others.
- */
-export class HandshakeLimit {
-  readonly #nowMs: () => number
-  readonly #paidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
-  #allPaidUntilMs = FULL
-
-  constructor(nowMs: () => number) {
-    this.#nowMs = nowMs
-  }
-
-  /**
-   * Counts a handshake from a peer. Returns false if it exceeds the rate limit and must not be
-   * answered.
-   */
-  admits(peer: string): boolean {
-    const nowMs = this.#nowMs()
-    const forPeer = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
-    const total = take(this.#allPaidUntilMs, TOTAL_RATE, 1, nowMs)
-    if (!forPeer.ok || !total.ok) {
-      return false
-    }
-
-    this.#allPaidUntilMs = total.paidUntilMs
-    this.#paidUntilMs.set(peer, forPeer.paidUntilMs)
-    return true
   }
 }

@@ -1,5 +1,9 @@
 // The parts of a session that its first messages do not need: keys for additional paths, and key
 // updates for long-lived links.
+//
+// A *session* is the set of keys from one handshake, and a *path* is one route to the peer. A
+// *join* extends a session to another path without a new handshake. A *record* is an encrypted
+// message.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
@@ -16,6 +20,7 @@ export interface RekeyRecord {
   readonly body: Uint8Array
 }
 
+/** The secure link's state of a path. `attached` is undefined while the path has no keys. */
 interface AttachedPath {
   readonly path: Path
   readonly attached: { session: { layer: RecordLayer }; number: number } | undefined
@@ -70,6 +75,7 @@ export class LaterKeys {
           return answer
         }
 
+        // The peer has repeated its request, so our answer may have been lost.
         if (answer.again) {
           return { kind: 'repeat', bytes: answer.accept }
         }
@@ -98,6 +104,7 @@ export class LaterKeys {
       return answer.reason
     }
 
+    // The path may have lost its keys, or moved to another session, while we waited.
     if (answer.kind !== 'send' || attached?.session.layer !== layer) {
       return undefined
     }
@@ -108,7 +115,8 @@ export class LaterKeys {
     const sealed = await layer
       .seal(channel, answer.type, answer.body, nowMs())
       .catch(() => undefined)
-    if (sealed !== undefined && state.attached === attached) {
+    const hasSameKeys = state.attached === attached
+    if (sealed !== undefined && hasSameKeys) {
       path.send('control', sealed)
     }
 

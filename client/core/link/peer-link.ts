@@ -3,17 +3,19 @@
 // negotiation of a direct connection, which loads on demand.
 //
 // A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
+//
+//   path         one route to the endpoint: through a room or a circuit, or a direct connection
+//   circuit      a route through a third peer, which the link treats like a room
+//   hidden room  a room that only features are in; its name is reserved
+//   lane         an ordered sequence of messages; the application's lane is `control`
+//   signal       a message that negotiates the direct connection, and travels through a room
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import type { PathName, Share } from '../../../protocol/core/base/traffic.ts'
-import {
-  LINK_QUEUE_MESSAGES_MAX,
-  LINK_TTL_MS,
-  type LinkSettings,
-} from '../../../protocol/core/link/limits.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
+import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import {
   type LinkEffect,
@@ -21,7 +23,6 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
-import type { Gate } from '../../../protocol/core/link/sender.ts'
 import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,
@@ -35,50 +36,16 @@ import type { DirectStatus, Endpoint, LinkStatus, LinkVia, PeerId } from '../bas
 import type { ConnectableLink, DirectConnections } from '../webrtc/direct-connections.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
+import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
 import type { Relay, RelayPath } from './relay-path.ts'
 import type { SecureLink, SecureLinkListener } from './secure-link.ts'
+import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
 
-/**
- * Reports the outcome of a received message to the transport that delivered it. Only the first
- * outcome counts.
- */
-export interface Handling {
-  /**
-   * True if the transport stores the message until `finish` is called, and limits that storage
-   * itself. The channel then does not count the message against its buffer limits.
-   */
-  readonly isStored?: boolean
-  /** The channel has no listener yet. Until it has, `withdraw` takes the message back. */
-  unheard?(withdraw: () => void): void
-  /** The application will get the message, so it can be acknowledged to the sender. */
-  accept(): void
-  /** The application will not get the message, so the sender's call fails. */
-  refuse(reason: Rejection): void
-  /**
-   * The application has handled the message, so the sender may send more. This implies `accept`.
-   */
-  finish(): void
-}
+export { type Handling, UNACKNOWLEDGED } from './handling.ts'
+export type { LinkSendOptions, MessageShaper, PeerLinkSettings } from './send-options.ts'
 
-/**
- * The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement.
- */
-export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
-
-/** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */
-export interface MessageShaper {
-  /** Counts a channel message or a reply towards the download limit. */
-  received(from: Endpoint, bytes: number): void
-  gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
-  /**
-   * Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room.
-   */
-  broadcastTurn(bytes: number): Promise<unknown> | undefined
-}
-
-export interface PeerLinkSettings extends LinkSettings {
-  readonly shaper?: MessageShaper
-}
+/** The bit mask of denied rights that denies everything. */
+const ALL_DENIED = 255
 
 export interface PeerLinkOptions {
   readonly endpoint: Endpoint
@@ -117,17 +84,6 @@ export interface LinkListener {
   dropped(reason: DropReason): void
 }
 
-export interface LinkSendOptions {
-  readonly priority?: Priority
-  /**
-   * Default: `live`. Streams are shaped elsewhere, and the client's own service messages must not
-   * wait, so those lanes default to `exempt`.
-   */
-  readonly share?: Share | 'exempt'
-  readonly timeoutMs?: number
-  readonly signal?: AbortSignal
-}
-
 // Fields that are assigned before they are read use `declare`, which keeps their declarations out
 // of a page's first script.
 export class PeerLink implements Endpoint, ConnectableLink {
@@ -140,7 +96,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
-  #accessOutside: Endpoint['access']
+  #accessOutsideRooms: Endpoint['access']
   /** The rights that the endpoint had when it left its last room, including hidden rooms. */
   #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
@@ -155,16 +111,18 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #secure: SecureLink | undefined
   /** Undefined until a direct connection is wanted for the first time. */
   #negotiation: Negotiation | undefined
-  #loading: Promise<void> | undefined
+  #loadingNegotiation: Promise<void> | undefined
   /** Datagrams that wait for the first path to open. */
   #heldDatagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
   #connectAlarm: Alarm | undefined
+  /** Until this time we make no offer, because we expect one from the endpoint. */
   #awaitsOfferUntilMs = 0
   isClosed = false
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
   /** The circuit through which the endpoint is known to answer, if there is one. */
   declare confirmedCircuit: { unanswered(): void } | undefined
+  /** When we last sent a datagram. */
   datagramAtMs = 0
   /**
    * Measures reliability and bandwidth. It is attached when the features load, so that its code is
@@ -208,9 +166,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- rooms and paths --------------------------------------------------------------------------
 
+  /** The endpoint's rights in the latest room that it shares with the application. */
   get access(): Endpoint['access'] {
     const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
-    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutside
+    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutsideRooms
   }
 
   /**
@@ -224,6 +183,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return stated.findLast(Boolean) ?? this.#lastAccess
   }
 
+  /** True if a path has keys, so that a message can be sent now. */
   get isReachable(): boolean {
     return this.#link.path !== undefined
   }
@@ -232,6 +192,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#link.isDirectAlive && !this.isClosed
   }
 
+  /** True while a received message has been neither accepted nor rejected. */
   get awaitsVerdict(): boolean {
     return this.#link.awaitsVerdict
   }
@@ -247,12 +208,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#rooms.size > 0
   }
 
+  /** Like `isKnown`, but without hidden rooms. */
   get isRoomMember(): boolean {
     return [...this.#rooms.keys()].some(({ name }) => !isReservedName(name))
   }
 
   get canSignal(): boolean {
-    return this.#relay !== undefined
+    return this.#firstRelayPath !== undefined
   }
 
   /**
@@ -265,7 +227,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return toLinkVia(path)
     }
 
-    return this.#relay === undefined ? undefined : 'relay'
+    return this.#firstRelayPath === undefined ? undefined : 'relay'
   }
 
   get roundTripMs(): number | undefined {
@@ -285,7 +247,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#link.queueDepth(priority)
   }
 
-  get #relay(): RelayPath | undefined {
+  get #firstRelayPath(): RelayPath | undefined {
     return [...this.#rooms.values()].find((path) => path !== undefined)
   }
 
@@ -315,14 +277,16 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.#lastAccess = access ?? this.#lastAccess
 
-    if (access === undefined || isReservedName(room.name)) {
+    const isEdgeOpen = access === undefined
+    if (isEdgeOpen || isReservedName(room.name)) {
       return
     }
 
-    // On a closed edge, the endpoint may have left because it lost its access.
-    this.#accessOutside = { denied: 255, user: '' }
+    // On a closed edge, the endpoint may have left because it lost its access. So it has no rights
+    // outside our rooms, and loses its direct connection when it has left the last of them.
+    this.#accessOutsideRooms = { denied: ALL_DENIED, user: '' }
 
-    if (this.access === this.#accessOutside) {
+    if (!this.isRoomMember) {
       this.closeDirect()
     }
   }
@@ -333,14 +297,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
    */
   roomChanged(): void {
     let hasNewPath = false
-    for (const [room, known] of this.#rooms) {
+    for (const [room, oldPath] of this.#rooms) {
       const path = room.pathTo(this.connectionId)
-      if (path === known || path?.isSameAs(known)) {
+      if (path === oldPath || path?.isSameAs(oldPath)) {
         continue
       }
 
-      if (known !== undefined) {
-        this.#secure?.removePath(known)
+      if (oldPath !== undefined) {
+        this.#secure?.removePath(oldPath)
       }
 
       this.#rooms.set(room, path)
@@ -355,11 +319,22 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return
     }
 
+    // Messages may have been waiting for a path, and now need a handshake.
     if (!this.#link.idle) {
       this.secure.want()
     }
 
     this.#negotiation?.dispatch({ kind: 'reachable' })
+  }
+
+  /** Receives a record or a handshake message that a room has forwarded. */
+  relayed(room: Relay, payload: Uint8Array): void {
+    const path = this.#rooms.get(room)
+    if (path === undefined) {
+      this.#listener.dropped('unknown-peer')
+    } else {
+      this.secure.receive(path, 'control', payload)
+    }
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -382,6 +357,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     }
 
+    // A service message needs keys, but is no reason to open a direct connection.
     if (lane !== 'service') {
       this.connect()
     } else if (!this.isReachable) {
@@ -399,6 +375,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return sending
   }
 
+  /**
+   * Sends an unreliable message. Before the link has keys, the latest few are held for a moment.
+   */
   sendDatagram(data: Uint8Array): void {
     this.datagramAtMs = nowMs()
 
@@ -406,7 +385,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return this.#runner.dispatch({ kind: 'datagram', data })
     }
 
-    if (this.#relay === undefined) {
+    if (this.#firstRelayPath === undefined) {
       return
     }
 
@@ -429,6 +408,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
       }
     }
   }
+
+  // ---- control and status -----------------------------------------------------------------------
 
   networkChanged(): void {
     this.#negotiation?.dispatch({ kind: 'networkChanged' })
@@ -481,16 +462,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  // ---- receiving --------------------------------------------------------------------------------
-
-  relayed(room: Relay, payload: Uint8Array): void {
-    const path = this.#rooms.get(room)
-    if (path === undefined) {
-      this.#listener.dropped('unknown-peer')
-    } else {
-      this.secure.receive(path, 'control', payload)
-    }
-  }
+  // ---- effects of the link machine, and events of the secure link -------------------------------
 
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
@@ -517,18 +489,19 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'directChanged':
         return this.#listener.directChanged(this)
 
-      case 'settled':
-        return this.#deliveries.settle(
-          effect.token,
-          effect.outcome === 'acknowledged' ? { via: toLinkVia(effect.via) } : effect.outcome,
-          this.hasLeft && !this.isKnown,
-        )
+      case 'settled': {
+        const outcome =
+          effect.outcome === 'acknowledged' ? { via: toLinkVia(effect.via) } : effect.outcome
+        const hasLeftAllRooms = this.hasLeft && !this.isKnown
+        return this.#deliveries.settle(effect.token, outcome, hasLeftAllRooms)
+      }
 
       case 'pathChanged':
         return this.#listener.pathChanged(this)
 
       case 'unanswered':
-        // A circuit is about to be replaced, which would interrupt a handshake on it. It renews the
+        // Nothing gets through, so the keys may be wrong, and we normally start a new handshake.
+        // But a circuit is replaced instead, which would interrupt that handshake. It renews the
         // keys when it closes.
         return (this.confirmedCircuit ?? this.secure).unanswered()
 
@@ -559,33 +532,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.settings.shaper?.received(this, bytes)
 
-    // The receiver may report several outcomes. The machine gets one verdict and one `consumed`.
-    let state: 'undecided' | 'decided' | 'finished' = 'undecided'
-    const decide = (rejection?: Rejection) => {
-      if (state !== 'undecided') {
-        return
-      }
-
-      state = 'decided'
+    const onVerdict = (rejection?: Rejection) =>
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
-    }
-
-    const finish = (rejection?: Rejection) => {
-      decide(rejection)
-
-      if (state === 'finished') {
-        return
-      }
-
-      state = 'finished'
-      consumed()
-    }
-
-    this.#listener.receive(this, data, toLinkVia(via), {
-      accept: () => decide(),
-      refuse: finish,
-      finish: () => finish(),
-    })
+    this.#listener.receive(this, data, toLinkVia(via), createHandling(onVerdict, consumed))
   }
 
   #secureListener(): SecureLinkListener {
@@ -622,13 +571,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.secure.want()
     }
 
-    if (this.#options.notDirect !== undefined || this.#negotiation?.isIdle === false) {
+    const hasStarted = this.#negotiation?.isIdle === false
+    if (this.#options.notDirect !== undefined || hasStarted) {
       return
     }
 
     this.#connectAlarm ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
       this.#connectAlarm = undefined
-      this.#negotiate((negotiation) => negotiation.dispatch({ kind: 'connect' }))
+      this.#withNegotiation((negotiation) => negotiation.dispatch({ kind: 'connect' }))
     })
   }
 
@@ -646,18 +596,19 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#negotiation?.dispatch({ kind: 'close' })
   }
 
+  /** Receives a signal from the endpoint. */
   signalled(payload: Uint8Array): void {
-    this.#negotiate((negotiation) => negotiation.signalled(payload))
+    this.#withNegotiation((negotiation) => negotiation.signalled(payload))
   }
 
   /** Runs `next` with the negotiation, loading its code first if necessary. Calls stay in order. */
-  #negotiate(next: (negotiation: Negotiation) => void): void {
+  #withNegotiation(next: (negotiation: Negotiation) => void): void {
     if (this.#negotiation !== undefined) {
       return next(this.#negotiation)
     }
 
-    this.#loading ??= this.#loadNegotiation()
-    void this.#loading.then(() => {
+    this.#loadingNegotiation ??= this.#loadNegotiation()
+    void this.#loadingNegotiation.then(() => {
       if (this.#negotiation !== undefined) {
         next(this.#negotiation)
       }
@@ -666,13 +617,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   async #loadNegotiation(): Promise<void> {
     const direct = await this.#options.loadDirect()
-    this.#loading = undefined // If the download failed, we try again with the next message.
+    this.#loadingNegotiation = undefined // If the download failed, we try again with the next message.
 
     if (!this.isClosed) {
       this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
     }
   }
 
+  /** Sends a signal through the first room that can reach the endpoint. */
   signal(payload: Uint8Array): void {
     for (const [room, path] of this.#rooms) {
       if (path !== undefined) {

@@ -18,14 +18,16 @@ export interface Relay {
   readonly network: string
   /** The first handshake message, if all members received it together with our join. */
   readonly sentHello: Hello | undefined
+  /** Estimates how long handshakes queue in this room. */
   readonly load?: HandshakeLoad
+  /** The rights of the members, by connection id. */
   readonly machine: { readonly roster: Pick<Roster, 'access'> }
   /** Returns undefined if the member cannot be reached through this relay right now. */
   pathTo(connectionId: string): RelayPath | undefined
   dispatch(input: RoomClientInput): void
-  /** See `RoomListener.permitsLink`. */
+  /** Returns false while the member has yet to prove that it knows the room's password. */
   permitsLink?(connectionId: string): boolean
-  /** See `Path.expect`. */
+  /** Announces a record that is still being encrypted. See `Path.expect`. */
   expect?(record: Promise<unknown>): void
 }
 
@@ -33,13 +35,13 @@ export interface Relay {
 export class RelayPath implements Path {
   readonly via = 'relay'
   readonly #room: Relay
-  readonly #to: string
+  readonly #connectionId: string
   readonly #ours: MemberAddress
   readonly #theirs: MemberAddress
 
   constructor(room: Relay, ours: MemberAddress, member: KnownMember) {
     this.#room = room
-    this.#to = member.connectionId
+    this.#connectionId = member.connectionId
     this.#ours = ours
     this.#theirs = { address: member.address, session: member.session }
   }
@@ -57,6 +59,7 @@ export class RelayPath implements Path {
     )
   }
 
+  /** Describes this path to the handshake, so that its keys are valid on no other path. */
   binding(role: Role): Binding {
     const { network, name: room } = this.#room
     return { kind: 'relay', network, room, ...bothEnds(role, this.#ours, this.#theirs) }
@@ -71,7 +74,7 @@ export class RelayPath implements Path {
   }
 
   send(_channel: ChannelName, payload: Uint8Array): void {
-    this.#room.dispatch({ kind: 'relay', to: this.#to, payload })
+    this.#room.dispatch({ kind: 'relay', to: this.#connectionId, payload })
   }
 
   expect(record: Promise<unknown>): void {

@@ -1,6 +1,13 @@
 // Encrypts the link to one remote endpoint. It runs the key exchange machine, encrypts the link's
 // frames into records, and decrypts the records that arrive on any path. One session serves all
 // paths, and each path has its own keys.
+//
+//   frame    a plaintext unit of the link, such as a fragment or an acknowledgement
+//   record   one or more frames, encrypted
+//   path     one route to the endpoint: through a room, or a direct connection
+//   session  the keys that one handshake has produced
+//
+// A path is first *attached* to a session, and can then decrypt. Once it is *open*, it also sends.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -46,6 +53,7 @@ export interface SecureLinkOptions extends HandshakeOptions {
 }
 
 export interface SecureLinkListener {
+  /** Receives a decrypted frame. */
   frame(via: PathName, bytes: Uint8Array): void
   /**
    * Called when frames can be sent over this path, which remains true until `pathDown` is called.
@@ -69,8 +77,10 @@ const HANDSHAKE_MARK = 0x57
 const REKEY_AGAIN_MS = 5_000
 
 interface PathState {
+  /** Identifies the path to the machine. The peer never sees it. */
   readonly id: number
   readonly path: Path
+  /** The path's session, and the number from which both peers derive its keys. */
   attached: { readonly session: LiveSession; readonly number: number } | undefined
   open: boolean
   /** The channels on which a record of the current session has arrived. */
@@ -100,6 +110,7 @@ export class SecureLink {
   #heldBytes = 0
   /** Total size of the records that are being decrypted. */
   #openingBytes = 0
+  /** Fires when the keys that a key update has replaced expire. */
   #eraseAlarm: Alarm | undefined
   #lastPathId = 0
   #rekeyOfferedAtMs = 0
@@ -168,7 +179,8 @@ export class SecureLink {
       return this.#listener.dropped('stale')
     }
 
-    if (bytes[0] !== HANDSHAKE_MARK) {
+    const isRecord = bytes[0] !== HANDSHAKE_MARK
+    if (isRecord) {
       return this.#receiveRecord(state, channel, bytes)
     }
 
@@ -196,6 +208,7 @@ export class SecureLink {
   // ---- effects of the key exchange --------------------------------------------------------------
 
   #perform(effect: KeyExchangeEffect): void {
+    // The path may have been removed since the machine emitted this effect.
     const state = 'path' in effect ? this.#findPath(effect.path) : undefined
     switch (effect.kind) {
       case 'begin':
@@ -254,6 +267,7 @@ export class SecureLink {
     return [...this.#paths.values()].find((state) => state.id === id)
   }
 
+  /** Starts sending on the path. The listener hears only of the first open path of each kind. */
   #open(state: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
     if (state.open) {
       return
@@ -267,11 +281,15 @@ export class SecureLink {
       this.#listener.pathUp(via, effect.roundTripMs)
     }
 
+    // The peer opens its side when it has decrypted a record, even an empty one.
     if (effect.sendsFirst) {
       this.#getWriter(state, 'control')?.sendEmpty()
     }
   }
 
+  /**
+   * Takes the keys away from a path. The listener hears only of the last open path of each kind.
+   */
   #detach(state: PathState): void {
     const { attached, open, writers, path } = state
     if (attached !== undefined) {
@@ -306,18 +324,21 @@ export class SecureLink {
 
   // ---- encrypting -------------------------------------------------------------------------------
 
+  /** Returns the writer that packs a channel's frames into records, or undefined without keys. */
   #getWriter(state: PathState, channel: ChannelName): RecordWriter | undefined {
     const { attached, path, writers } = state
     if (attached === undefined) {
       return undefined
     }
 
+    // A relay has only one channel.
     const name = path.via === 'relay' ? 'control' : channel
-    const known = writers.get(name)
-    if (known !== undefined) {
-      return known
+    const existing = writers.get(name)
+    if (existing !== undefined) {
+      return existing
     }
 
+    // `gossip` is the unreliable channel, which carries datagrams.
     const bytesMax = name === 'gossip' ? GOSSIP_BODY_BYTES_MAX : RECORD_BODY_BYTES_MAX
     const sink: RecordSink = {
       send: (record) => path.send(name, record),
@@ -330,6 +351,7 @@ export class SecureLink {
     return writer
   }
 
+  /** Offers a key update if the session is old enough, or has encrypted enough data. */
   #rekeyIfDue(state: PathState): void {
     const session = state.attached?.session
     const nowMs = this.#time.nowMs()
@@ -373,6 +395,7 @@ export class SecureLink {
 
     const from = channelOf(path, attached.number, channel)
     void this.#decrypt(attached.session.layer, from, bytes)?.then((opened) => {
+      // The path has lost these keys while the record was being decrypted.
       if (state.attached !== attached) {
         return this.#listener.dropped('stale')
       }
@@ -436,12 +459,13 @@ export class SecureLink {
       this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
     }
 
+    // All other records belong to a key update.
     if (type !== 'data') {
       return this.#rekey(state, session, { type, body: body.slice() })
     }
 
     if (body.length === 0) {
-      return
+      return // An empty record only confirms the keys.
     }
 
     try {
@@ -473,6 +497,7 @@ export class SecureLink {
     this.#heldBytes += bytes.length
   }
 
+  /** Receives the held records again. Those that still have no keys are held again, or dropped. */
   #retryHeld(): void {
     const held = this.#held
     this.#held = []
@@ -486,7 +511,7 @@ export class SecureLink {
 
 /**
  * Copies a handshake message, because the path takes ownership of the bytes and the message may
- * have to be resent.
+ * have to be resent. The copy has free space in front, for the path's own header.
  */
 function copyWithHeadroom(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(RECORD_FRONT_BYTES + bytes.length)

@@ -1,5 +1,9 @@
 // Presents a direct connection to the secure link. Records pass straight through, and the binding
 // machine routes the two messages that give the connection its keys.
+//
+// Those *binding messages* extend the link's session to this connection, and authenticate the
+// fingerprints of its two *ends*. They travel through a room until the connection has opened. A
+// *record* is an encrypted message of the link.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -79,6 +83,7 @@ export class BoundPath {
     }
   }
 
+  /** Offers the connection to the secure link, which then starts to give it keys. */
   #addPath({ ours, theirs }: Ends): void {
     this.#path = {
       via: 'webrtc',
@@ -99,6 +104,10 @@ export class BoundPath {
     }
   }
 
+  /**
+   * Handles everything that the secure link sends. The machine chooses the route of a binding
+   * message.
+   */
   #send(channel: ChannelName, bytes: Uint8Array): void {
     if (channel === 'control' && isBindingMessage(bytes)) {
       this.dispatch({ kind: 'send', bytes })

@@ -1,5 +1,8 @@
 // The direct connections of one client: their ICE servers, and their limits. Loaded while the first
 // room is being joined.
+//
+// A *link* is the connection to one remote client, over any path. It is *visible* if the
+// application uses it, and *held* if a feature wants it to stay open.
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
@@ -69,7 +72,10 @@ export class DirectConnections {
     )
   }
 
-  /** A client that never connects directly must not contact a STUN server either. */
+  /**
+   * Prepares the first connection ahead of time. A client that never connects directly skips this,
+   * because it must not contact a STUN server either.
+   */
   prepare(): void {
     const { notDirect, edges } = this.#options
     if (notDirect !== undefined) {
@@ -110,7 +116,7 @@ export class DirectConnections {
     return negotiation
   }
 
-  /** See `LinkView.receivedAtMs`. */
+  /** When something last arrived on the link's direct connection. See `LinkView.receivedAtMs`. */
   receivedAtMs(link: ConnectableLink): number | undefined {
     return this.#negotiations.get(link)?.health.silentSinceMs(nowMs())
   }
@@ -156,6 +162,7 @@ export class DirectConnections {
   #isAtLimit({ isVisible }: ConnectableLink): boolean {
     const { links, extensions } = this.#options
     const { featureLinksMax = FEATURE_LINKS_MAX } = extensions()
+    // A visible link competes only with other visible ones, but a feature's link with all.
     const connecting = [...links.all.values()].filter(
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
@@ -165,8 +172,9 @@ export class DirectConnections {
   }
 
   /**
-   * At the limit, a member of the application's rooms takes the place of a former member. Links
-   * that are held go last, and those with streams stay.
+   * Returns a link whose direct connection may be closed to make way for this one. Only a member of
+   * the application's rooms can displace another link, and only that of a former member. Links that
+   * are held go last, and those with streams stay.
    */
   #findReplaceable(link: ConnectableLink): ConnectableLink | undefined {
     if (!link.isVisible || !link.isRoomMember) {
@@ -174,11 +182,11 @@ export class DirectConnections {
     }
 
     const { links } = this.#options
-    const former = [...links.all.values()].filter(
+    const formerMembers = [...links.all.values()].filter(
       (other) =>
         other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
     )
 
-    return former.find((other) => !links.isHeld(other)) ?? former[0]
+    return formerMembers.find((other) => !links.isHeld(other)) ?? formerMembers[0]
   }
 }

@@ -1,5 +1,8 @@
 // The interface between a link's negotiation and the connections that it creates. Browsers use
 // WebRTC, and a feature can supply other transports.
+//
+// The *ends* of a connection identify its two sides. For WebRTC, they are the DTLS fingerprints. A
+// *round* is one offer with its answer, and an ICE restart begins another.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
@@ -16,6 +19,7 @@ import type { IceServers } from './ice-servers.ts'
 export const DATA_CHANNELS = {
   control: { negotiated: true, id: 0, ordered: true },
   bulk: { negotiated: true, id: 1, ordered: true },
+  /** Carries datagrams. */
   gossip: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<ChannelName, RTCDataChannelInit>
 

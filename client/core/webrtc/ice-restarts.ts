@@ -20,6 +20,8 @@ function readDtlsRole(description: Description): string | undefined {
  * must take the opposite one (RFC 4145, section 4.1).
  */
 export function withCurrentRole(offer: string, connection: Negotiated): string {
+  // If the peer's last description was an offer, it may name no role. It then has the opposite of
+  // ours.
   const ours = readDtlsRole(connection.currentLocalDescription)
   const opposite = ours === 'active' ? 'passive' : 'active'
   const theirs = readDtlsRole(connection.currentRemoteDescription) ?? (ours && opposite)
@@ -48,6 +50,7 @@ export function withLowHostPriority(text: string): string {
     return text
   }
 
+  // The pattern matches the priority of a UDP host candidate, of which we replace the top byte.
   return text.replace(/(?<=candidate:\S+ \d+ UDP )\d+(?= \S+ \d+ typ host)/gi, (priority) =>
     String(HOST_TYPE_PREFERENCE * TYPE_UNIT + (Number(priority) % TYPE_UNIT)),
   )

@@ -1,5 +1,8 @@
 // The ICE servers of a client's direct connections. They come from the edge, unless the application
 // has its own. protocol/core/edge/turn/renewal.ts decides when to request TURN credentials.
+//
+// The servers are needed for *links*, which carry messages between peers, and for audio and video
+// *calls*. Links use TURN only if its price is within the limit that the edge has set.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
@@ -58,13 +61,14 @@ export class IceServers {
   })
   readonly #runner = new MachineRunner<RenewalInput, RenewalEffect>(
     this.#renewal,
+    // The machine's only effect is to request credentials.
     () => {
-      this.#pending = this.#request()
+      this.#pendingRequest = this.#renewCredentials()
     },
     { nowMs: leaseClockMs, setAlarm: setLeaseAlarm },
   )
   #credentials: Credentials | undefined
-  #pending: Promise<void> | undefined
+  #pendingRequest: Promise<void> | undefined
   #stopWatching: (() => void) | undefined
   #successes = 0
   #failures = 0
@@ -73,7 +77,7 @@ export class IceServers {
     this.#source = source
   }
 
-  /** The servers that are known now. */
+  /** The best servers that we have now: the application's, those with TURN, or the edge's STUN. */
   get now(): readonly IceServer[] {
     const { custom, edges } = this.#source
     return custom ?? this.#validCredentials?.servers ?? edges.current.info?.iceServers ?? []
@@ -101,6 +105,7 @@ export class IceServers {
     return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
   }
 
+  /** True if gathering candidates for a link cannot allocate a port on any TURN server. */
   get hasOnlyStunForLinks(): boolean {
     const urls = this.forLinks().flatMap((server) => server.urls)
     return !this.hasTurnForLinks && urls.every((url) => url.startsWith('stun:'))
@@ -141,6 +146,7 @@ export class IceServers {
       return undefined
     }
 
+    // We do not know yet whether the edge has TURN. Get its description, and then start again.
     if (edges.current.info === undefined) {
       return this.#withTimeout(
         this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)),
@@ -152,12 +158,13 @@ export class IceServers {
       return undefined
     }
 
+    // The machine may start a request now. We wait for it only if we have no valid credentials.
     this.#runner.dispatch({ kind: 'needed' })
-    if (this.#validCredentials !== undefined || this.#pending === undefined) {
+    if (this.#validCredentials !== undefined || this.#pendingRequest === undefined) {
       return undefined
     }
 
-    return this.#withTimeout(this.#pending)
+    return this.#withTimeout(this.#pendingRequest)
   }
 
   /** Resolves when the edge has named its ICE servers, or has failed to. */
@@ -204,9 +211,9 @@ export class IceServers {
     return this.#renewal.state(leaseClockMs()) === 'valid' ? this.#credentials : undefined
   }
 
-  async #request(): Promise<void> {
+  async #renewCredentials(): Promise<void> {
     const outcome = await this.#fetchCredentials()
-    this.#pending = undefined
+    this.#pendingRequest = undefined
     this.#runner.dispatch(outcome)
 
     if (outcome.kind !== 'granted') {
@@ -230,6 +237,7 @@ export class IceServers {
       const body = (await response.json()) as Record<string, unknown> | null
 
       const servers = parseIceServers(body?.iceServers)
+      // Credentials without a lifetime do not expire.
       const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
       const hasLifetime = typeof lifetimeMs === 'number' && lifetimeMs > 0
       if (!response.ok || servers === undefined || !hasLifetime) {

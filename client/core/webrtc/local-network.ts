@@ -1,6 +1,9 @@
 // What we know about this client's network: the type of its NAT, the identifiers (site and ticket)
 // that the edge assigned to it, and the latency of TURN servers. All links of the client share this
 // knowledge.
+//
+// The *site* is a keyed hash of our public address. The *ticket* is signed by the edge, and names
+// our internet provider for the statistics of direct connection attempts.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import {
@@ -111,12 +114,14 @@ export class LocalNetwork {
   readonly #servers: IceServers
   readonly #connector: () => Connector | undefined
   /** Undefined until the NAT of the current network is measured. */
-  #known: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
+  #currentNetwork: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
   #measurement: Measurement<void> | undefined
   /** True if the network may have changed since the edge's first answer. */
   #hasMoved = false
+  /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
-  readonly #reported = new Set<string>()
+  /** We report each kind of attempt only once. */
+  readonly #reportedKinds = new Set<string>()
 
   constructor(edges: Edges, servers: IceServers, connector: () => Connector | undefined) {
     this.#connector = connector
@@ -129,16 +134,19 @@ export class LocalNetwork {
    * connection attempts.
    */
   get profile(): Profile {
-    if (!this.#maySkip) {
+    if (!this.#maySkipAttempts) {
       return {}
     }
 
+    // Only the connector of a Node peer detects the NAT itself.
     const isNode = this.#connector()?.detectNat === undefined ? undefined : true
-    if (this.#known === undefined) {
+
+    // Before the measurement, we know only our site, and after a change of network not even that.
+    if (this.#currentNetwork === undefined) {
       return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site, isNode }
     }
 
-    const { nat, info } = this.#known
+    const { nat, info } = this.#currentNetwork
 
     // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket,
     // because it would reveal our internet provider.
@@ -146,8 +154,9 @@ export class LocalNetwork {
     return { nat, site: info?.paths.site, ticket, isNode }
   }
 
+  /** The kinds of attempts that seldom succeed, according to the edge's statistics. */
   get rarelyWorkingKinds(): readonly string[] {
-    return this.#known?.info?.attempts?.rarelyWorking ?? []
+    return this.#currentNetwork?.info?.attempts?.rarelyWorking ?? []
   }
 
   /** Measures the NAT, unless there is a recent measurement. Never rejects. */
@@ -156,13 +165,13 @@ export class LocalNetwork {
       return this.#measurement.done
     }
 
-    const done: Promise<void> = this.#probe().then((known) => {
+    const done: Promise<void> = this.#detect().then((result) => {
       if (this.#measurement?.done !== done) {
         return // The network has changed meanwhile.
       }
 
-      this.#known = known
-      this.nat = known.nat
+      this.#currentNetwork = result
+      this.nat = result.nat
     })
 
     this.#measurement = { atMs: nowMs(), done }
@@ -171,7 +180,7 @@ export class LocalNetwork {
 
   /** Discards all measurements, because the device may be in another network now. */
   forget(): void {
-    this.#known = undefined
+    this.#currentNetwork = undefined
     this.#measurement = undefined
     this.#hasMoved = true
     this.#turnTimes.clear()
@@ -191,12 +200,12 @@ export class LocalNetwork {
    */
   report(peer: Profile, endpoint: string, opened: boolean): void {
     const kind = attemptKind(this.profile, peer)
-    const isAtLimit = this.#reported.size === ATTEMPT_REPORTS_MAX
-    if (kind === undefined || this.#reported.has(kind) || isAtLimit) {
+    const isAtLimit = this.#reportedKinds.size === ATTEMPT_REPORTS_MAX
+    if (kind === undefined || this.#reportedKinds.has(kind) || isAtLimit) {
       return
     }
 
-    this.#reported.add(kind)
+    this.#reportedKinds.add(kind)
     const body = JSON.stringify({
       nat: this.nat,
       peer: { tab: endpoint, nat: peer.nat, ticket: peer.ticket },
@@ -213,17 +222,22 @@ export class LocalNetwork {
    * Direct attempts are never skipped if TURN is available, because TURN can connect any two peers.
    * We assume that the application's own ICE servers include TURN.
    */
-  get #maySkip(): boolean {
+  get #maySkipAttempts(): boolean {
     return !this.#servers.isCustom && !this.#servers.hasTurnForLinks
   }
 
-  async #probe() {
+  /** Resolves to the type of our NAT, and to the edge's description with our site and ticket. */
+  async #detect() {
     // An attempt may start before the edge has named its STUN servers. Measuring then would leave
     // the NAT unknown until the result expires.
     await this.#servers.requestEdgeInfo()
 
     const edge = this.#edges.current
-    const isInfoOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
+
+    // Our address may have changed since the edge described it, unless this is the first
+    // measurement in the first network.
+    const hasMeasuredBefore = this.nat !== undefined
+    const isInfoOutdated = this.#maySkipAttempts && (this.#hasMoved || hasMeasuredBefore)
     const servers = this.#servers.forLinks()
 
     const detecting =

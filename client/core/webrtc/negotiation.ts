@@ -1,5 +1,9 @@
 // Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages
 // the browser's connections.
+//
+// A *signal* is a message that travels through a room. Besides offers, answers and candidates,
+// there are *binding messages*, which give the connection its keys (bound-path.ts), and *profiles*,
+// which describe each side's network (profile-exchange.ts).
 
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
@@ -48,7 +52,9 @@ export class Negotiation {
   readonly #network: LocalNetwork
   readonly #profiles: ProfileExchange
   readonly #connector: Connector
+  /** The current connection. */
   #path: DirectPath | undefined
+  /** The same connection, as the secure link sees it. */
   #bound: BoundPath | undefined
 
   constructor(
@@ -58,7 +64,7 @@ export class Negotiation {
     network: LocalNetwork,
     connector: Connector,
   ) {
-    this.health = new PathHealth(() => this.#prices(), link.settings, config)
+    this.health = new PathHealth(() => this.#pathPrices(), link.settings, config)
     this.#connector = connector
     this.#link = link
     this.#servers = servers
@@ -103,6 +109,7 @@ export class Negotiation {
       }
     }
 
+    // An idle link is shown as `off` if it would not be allowed to connect.
     const reason = state.kind === 'idle' ? this.#config.declineReason() : undefined
     return reason === undefined ? { state: state.kind } : { state: 'off', reason }
   }
@@ -112,11 +119,12 @@ export class Negotiation {
     return this.#path !== undefined
   }
 
-  /** Called when the link has keys, which a join from the peer may be waiting for. */
+  /** Called when the link has keys, which a binding message from the peer may be waiting for. */
   secured(): void {
     this.#bound?.dispatch({ kind: 'wake' })
   }
 
+  /** Receives a signal from the endpoint. */
   signalled(payload: Uint8Array): void {
     if (isBindingMessage(payload)) {
       this.#bound?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
@@ -134,6 +142,8 @@ export class Negotiation {
     }
 
     const frame = tryDecode(payload)
+    // The machine itself declines unwanted offers. We filter out those that we cannot use, or that
+    // are unlikely to succeed.
     if (frame?.kind === 'offer' && !isDeclined) {
       if (!this.#connector.accepts(frame.sdp)) {
         return this.#link.signal(
@@ -190,7 +200,7 @@ export class Negotiation {
     const path = this.#path
     switch (effect.kind) {
       case 'create':
-        return this.#create(effect.connection)
+        return this.#createConnection(effect.connection)
 
       case 'makeOffer':
         return path?.makeOffer(effect.round, effect.restart)
@@ -211,18 +221,22 @@ export class Negotiation {
         this.#path = undefined
         return
 
-      case 'signal':
-        if ('sdp' in effect.frame && this.#machine.state.kind === 'attempting') {
+      case 'signal': {
+        // Our profile goes ahead of the offer or answer, so that the peer can skip the attempt.
+        const isOfferOrAnswer = 'sdp' in effect.frame
+        if (isOfferOrAnswer && this.#machine.state.kind === 'attempting') {
           this.#profiles.attempting()
         }
+
         return this.#link.signal(encode(effect.frame))
+      }
 
       case 'opened':
         this.#profiles.ended(true)
         return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
 
       case 'failed':
-        // `status()` shows the reason. The machine tries again later.
+        // Only these two reasons say something about the network. The machine tries again later.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed') {
           this.#profiles.ended(false)
         }
@@ -237,7 +251,7 @@ export class Negotiation {
    * Returns the cost of each path. The relay is ruled out for links that only features use, so that
    * they cause no costs at the edge.
    */
-  #prices() {
+  #pathPrices() {
     const { centsMax, turnCents } = this.#servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
     return {
@@ -247,8 +261,9 @@ export class Negotiation {
   }
 
   /**
-   * Replaces the connection, because an ICE restart would keep the old candidate pair if its
-   * priority is higher. The relay carries messages in the meantime.
+   * Moves to the TURN server that the peers have chosen. This replaces the connection, because an
+   * ICE restart would keep the old candidate pair if its priority is higher. The relay carries
+   * messages in the meantime.
    */
   #reconnect(): void {
     if (!this.#path?.usesTurn) {
@@ -259,7 +274,7 @@ export class Negotiation {
     this.dispatch({ kind: 'connect' })
   }
 
-  #create(connection: number): void {
+  #createConnection(connection: number): void {
     this.#config.beforeConnecting()
 
     try {

@@ -35,6 +35,9 @@ const TRANSACTION_ID_OFFSET = 8
 const ATTRIBUTE_HEADER_BYTES = 4
 const XOR_MAPPED_ADDRESS = 0x0020
 
+/** The value of XOR-MAPPED-ADDRESS for IPv4: the family, the port and the address. */
+const IPV4_VALUE_BYTES = 8
+
 const REPEAT_MS = 500
 
 export interface NatObservation {
@@ -70,14 +73,14 @@ export async function observeNat(
 
   // If a server sees one of our own addresses, there is no NAT.
   const interfaces = Object.values(process.getBuiltinModule('os').networkInterfaces())
-  const own = interfaces.flat().map(({ address }) => address)
-  if (mapped.some(({ host }) => own.includes(host))) {
+  const ownAddresses = interfaces.flat().map(({ address }) => address)
+  if (mapped.some(({ host }) => ownAddresses.includes(host))) {
     return { nat: 'open', mapped }
   }
 
   // Describe the result as ICE candidates, so that it is classified exactly as in a browser.
   const candidates = [
-    ...own.map((address) => ({ type: 'host', address, port: 0, foundation: '' })),
+    ...ownAddresses.map((address) => ({ type: 'host', address, port: 0, foundation: '' })),
     ...mapped.map(({ host, port }) => ({ type: 'srflx', address: host, port, foundation: '' })),
   ]
   const errors = servers.length - mapped.length
@@ -98,6 +101,7 @@ export async function stunServers(url: string): Promise<UdpAddress[]> {
   return found.map(({ address }) => ({ host: address, port: Number(port) }))
 }
 
+/** Runs `use` with a new UDP socket, and closes the socket afterwards. */
 export function withSocket<Result>(use: (socket: UdpSocket) => Promise<Result>): Promise<Result> {
   // A socket error, such as an unreachable port, has the same effect as a server that does not
   // respond.
@@ -171,10 +175,11 @@ export function stunAttributes(message: Uint8Array): ReadonlyMap<number, Uint8Ar
 /** Returns undefined unless the message is a binding response with an IPv4 address. */
 export function mappedAddress(message: Uint8Array): UdpAddress | undefined {
   const value = stunAttributes(message).get(XOR_MAPPED_ADDRESS)
-  if (value?.length !== 8 || dataView(message).getUint16(0) !== BINDING_RESPONSE) {
+  if (value?.length !== IPV4_VALUE_BYTES || dataView(message).getUint16(0) !== BINDING_RESPONSE) {
     return undefined
   }
 
+  // Both are masked with the cookie, so that a NAT does not rewrite them (RFC 8489, section 14.2).
   const address = dataView(value).getUint32(4) ^ MAGIC_COOKIE
   const port = dataView(value).getUint16(2) ^ (MAGIC_COOKIE >>> 16)
   const octets = [24, 16, 8, 0].map((shift) => (address >>> shift) & 0xff)

@@ -1,5 +1,8 @@
 // Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
 // attempt, and which TURN server to use. See protocol/core/webrtc/paths/README.md.
+//
+// A *profile* describes a client's network: the type of its NAT, a hash of its public address (its
+// *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
 
 import { EXPLORED_SHARE, PROBE_DELAY_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
@@ -36,16 +39,23 @@ export class ProfileExchange {
   readonly #servers: IceServers
   readonly #listener: ProfileListener
   /** A small share of links also try attempts that rarely work, to keep the statistics current. */
-  readonly #explores = Math.random() < EXPLORED_SHARE
+  readonly #triesUnlikelyAttempts = Math.random() < EXPLORED_SHARE
   #peerProfile: Profile = {}
+  /**
+   * How the edge rates each TURN server for us. Undefined until either peer finds that the
+   * connection uses TURN.
+   */
   #turnScores: PerServer | undefined
+  /** The times that we have measured to the best TURN servers. */
   #turnMs: PerServer | undefined
   #turnState: 'unmeasured' | 'timing' | 'chosen' = 'unmeasured'
   /** Whether the first attempt succeeded. Undefined until it has ended. */
-  #firstOpened: boolean | undefined
+  #hasFirstAttemptOpened: boolean | undefined
   #wasOpen = false
   #hasSent = false
+  /** The NAT type in our latest profile. */
   #sentNat: Profile['nat']
+  /** Set while the first NAT measurement is being put off. */
   #probeAlarm: Alarm | undefined
 
   constructor(network: LocalNetwork, servers: IceServers, listener: ProfileListener) {
@@ -60,11 +70,11 @@ export class ProfileExchange {
    * has ended or is taking long.
    */
   attempting(): void {
-    this.#send()
+    this.#sendProfile()
     if (this.#network.nat === undefined) {
-      this.#probeAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measure())
+      this.#probeAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measureNat())
     } else {
-      this.#measure()
+      this.#measureNat()
     }
   }
 
@@ -77,42 +87,45 @@ export class ProfileExchange {
     this.#probeAlarm = undefined
   }
 
-  #measure(): void {
+  #measureNat(): void {
     this.#cancelProbe()
     void this.#network.measure().then(() => {
       if (this.#network.profile.nat !== this.#sentNat) {
-        this.#send()
+        this.#sendProfile()
       }
 
-      this.#decide()
+      this.#actOnProfiles()
     })
   }
 
+  /** Called when an attempt has ended. `opened` is true if it has succeeded. */
   ended(opened: boolean): void {
-    this.#firstOpened ??= opened
+    this.#hasFirstAttemptOpened ??= opened
     this.#wasOpen ||= opened
 
     if (!opened) {
       this.turnServer = undefined // The server may be down.
     }
 
+    // The measurement that we have put off can no longer slow the attempt down.
     if (this.#probeAlarm !== undefined) {
-      this.#measure()
+      this.#measureNat()
     }
 
-    this.#decide()
+    this.#actOnProfiles()
   }
 
   /** The connection goes through a TURN server, so it is worth finding the best one. */
   usesTurn(): void {
-    if (this.#turnScores !== undefined || this.#servers.turnServers.length < 2) {
+    const hasChoice = this.#servers.turnServers.length >= 2
+    if (this.#turnScores !== undefined || !hasChoice) {
       return
     }
 
     this.#turnScores = Object.fromEntries(
       this.#servers.turnServers.map(({ host, score }) => [host, score]),
     )
-    this.#send()
+    this.#sendProfile()
   }
 
   receive(profile: Profile): void {
@@ -122,11 +135,12 @@ export class ProfileExchange {
       return this.#listener.skip(profile.skip)
     }
 
+    // The peer has begun to choose a TURN server, and needs our scores.
     if (profile.turnScores !== undefined) {
       this.usesTurn()
     }
 
-    this.#decide()
+    this.#actOnProfiles()
   }
 
   /**
@@ -134,8 +148,10 @@ export class ProfileExchange {
    * connected before always try again.
    */
   skipIfUnlikely(): boolean {
-    const rarelyWorking =
-      this.#listener.leads && !this.#explores ? this.#network.rarelyWorkingKinds : []
+    // Either side skips an attempt that cannot work. Only the leading side also goes by the edge's
+    // statistics of attempts that rarely do.
+    const usesStatistics = this.#listener.leads && !this.#triesUnlikelyAttempts
+    const rarelyWorking = usesStatistics ? this.#network.rarelyWorkingKinds : []
     const reason = this.#wasOpen
       ? undefined
       : skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
@@ -144,20 +160,21 @@ export class ProfileExchange {
     }
 
     void this.#network.measure() // The next attempt must not rely on an old measurement.
-    this.#send(reason)
+    this.#sendProfile(reason)
     this.#listener.skip(reason)
 
     return true
   }
 
-  #decide(): void {
+  /** Takes every step that the two profiles now allow. It is called whenever we learn something. */
+  #actOnProfiles(): void {
     const { leads, connectionId } = this.#listener
     if (this.#listener.isAttempting()) {
       this.skipIfUnlikely()
     }
 
-    if (leads && this.#firstOpened !== undefined) {
-      this.#network.report(this.#peerProfile, connectionId, this.#firstOpened)
+    if (leads && this.#hasFirstAttemptOpened !== undefined) {
+      this.#network.report(this.#peerProfile, connectionId, this.#hasFirstAttemptOpened)
     }
 
     this.#chooseTurnServer()
@@ -165,17 +182,18 @@ export class ProfileExchange {
 
   /** The peers first exchange scores, then time the best servers, and then pick the fastest. */
   #chooseTurnServer(): void {
-    const { turnScores, turnMs } = this.#peerProfile
-    if (this.#turnState === 'unmeasured' && this.#turnScores && turnScores) {
-      void this.#timeTurnServers(serversToTime(this.#turnScores, turnScores))
+    const peer = this.#peerProfile
+    if (this.#turnState === 'unmeasured' && this.#turnScores && peer.turnScores) {
+      void this.#timeTurnServers(serversToTime(this.#turnScores, peer.turnScores))
     }
 
-    if (this.#turnState !== 'timing' || !this.#turnMs || !turnMs) {
+    // With the times of both sides, both pick the same server.
+    if (this.#turnState !== 'timing' || !this.#turnMs || !peer.turnMs) {
       return
     }
 
     this.#turnState = 'chosen'
-    this.turnServer = fastestServer(this.#turnMs, turnMs)
+    this.turnServer = fastestServer(this.#turnMs, peer.turnMs)
 
     if (this.turnServer !== undefined && this.#listener.leads) {
       this.#listener.turnServerChosen()
@@ -191,11 +209,11 @@ export class ProfileExchange {
     )
     this.#turnMs = Object.fromEntries(timings.filter(([, ms]) => ms !== undefined))
 
-    this.#send()
-    this.#decide()
+    this.#sendProfile()
+    this.#actOnProfiles()
   }
 
-  #send(skip?: SkipReason): void {
+  #sendProfile(skip?: SkipReason): void {
     const own = this.#network.profile
     const profile = { ...own, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
 

@@ -30,8 +30,10 @@ export class SpareConnection {
     // This shares the request that the client sent while this code was downloading.
     await servers.requestEdgeInfo()
 
-    // A pool of candidates would allocate ports on a TURN server before there is any peer.
-    if (this.#connection === connection && servers.hasOnlyStunForLinks) {
+    // Gather candidates ahead of time, but not with TURN, where that would allocate ports before
+    // there is any peer.
+    const isStillSpare = this.#connection === connection
+    if (isStillSpare && servers.hasOnlyStunForLinks) {
       const iceServers = servers.forLinks() as RTCIceServer[]
       connection.setConfiguration({
         ...connection.getConfiguration(),

@@ -1,6 +1,9 @@
 // A direct path: one RTCPeerConnection with three data channels. The negotiation machine makes all
 // decisions. Calls to the WebRTC API run one after another, and their outcomes go back to the
 // machine as inputs.
+//
+// A *round* is one offer with its answer. The channels `control` and `bulk` are reliable, and
+// `gossip` carries datagrams. A *record* is an encrypted message of the link.
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -40,7 +43,7 @@ class WebRtcPath implements DirectPath {
   readonly #connection: RTCPeerConnection
   readonly #listener: DirectPathListener
   readonly #servers: IceServers
-  readonly #unfollow: () => void
+  readonly #stopRenewingCredentials: () => void
   readonly #channels: Record<ChannelName, RTCDataChannel>
   /**
    * Records that wait for a channel's buffer to drain. The link's window limits their total size.
@@ -58,13 +61,16 @@ class WebRtcPath implements DirectPath {
     this.id = id
     this.#listener = listener
     this.#servers = servers
+    // A spare connection was created ahead of time, and gets its ICE servers before the first
+    // round.
     this.#connection =
       spare ??
       new RTCPeerConnection({
         iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
       })
 
-    this.#unfollow = servers.follow(() => this.#applyNewCredentials())
+    this.#stopRenewingCredentials = servers.follow(() => this.#applyNewCredentials())
+    // An empty candidate means that gathering has finished.
     this.#connection.onicecandidate = ({ candidate }) => {
       this.#dispatch({
         kind: 'candidate',
@@ -82,8 +88,8 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Each description must have exactly one fingerprint, because the session keys must be bound to
-   * one certificate on each end.
+   * Returns the DTLS fingerprints of both ends. Each description must have exactly one, because the
+   * session keys must be bound to one certificate on each end.
    */
   readEnds(): Ends | undefined {
     const { localDescription, remoteDescription } = this.#connection
@@ -99,7 +105,7 @@ class WebRtcPath implements DirectPath {
 
   makeOffer(round: number, restart: boolean): void {
     this.#enqueue(async () => {
-      await this.#prepare()
+      await this.#updateIceServers()
 
       if (restart) {
         this.#connection.restartIce()
@@ -113,7 +119,7 @@ class WebRtcPath implements DirectPath {
 
   acceptOffer(round: number, sdp: string): void {
     this.#enqueue(async () => {
-      await this.#prepare()
+      await this.#updateIceServers()
 
       // The edge's description may have arrived while we waited, and may show that this attempt
       // should be skipped.
@@ -157,7 +163,8 @@ class WebRtcPath implements DirectPath {
     const waiting = this.#waiting[name]
     const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
     if (waiting.length > 0 || !isReady) {
-      if (name !== 'gossip') {
+      const isDatagram = name === 'gossip'
+      if (!isDatagram) {
         waiting.push(bytes)
       }
 
@@ -169,7 +176,7 @@ class WebRtcPath implements DirectPath {
 
   close(): void {
     this.#isClosed = true
-    this.#unfollow()
+    this.#stopRenewingCredentials()
     this.#connection.close()
   }
 
@@ -177,14 +184,14 @@ class WebRtcPath implements DirectPath {
    * Applies the current ICE servers and valid credentials, so that the connection can gather new
    * candidates.
    */
-  async #prepare(): Promise<void> {
+  async #updateIceServers(): Promise<void> {
     await this.#servers.ready('link')
     if (!this.#isClosed) {
-      this.#configure()
+      this.#applyIceServers()
     }
   }
 
-  #configure(): void {
+  #applyIceServers(): void {
     try {
       this.#connection.setConfiguration({
         ...this.#connection.getConfiguration(),
@@ -201,9 +208,9 @@ class WebRtcPath implements DirectPath {
    */
   #applyNewCredentials(): void {
     this.#enqueue(async () => {
-      this.#configure()
-      const [ours] = await selectedCandidateTypes(this.#connection)
-      if (ours === 'relay') {
+      this.#applyIceServers()
+      const [ourType] = await selectedCandidateTypes(this.#connection)
+      if (ourType === 'relay') {
         this.#dispatch({ kind: 'renewed', connection: this.id })
       }
     })
@@ -231,6 +238,7 @@ class WebRtcPath implements DirectPath {
     return channel
   }
 
+  /** Sends waiting records until the channel's buffer is full again. */
   #drain(name: ChannelName): void {
     const channel = this.#channels[name]
     const waiting = this.#waiting[name]
@@ -291,6 +299,7 @@ class WebRtcPath implements DirectPath {
     void this.#checkTurn()
   }
 
+  /** Finds out whether the selected candidates go through a TURN server at either end. */
   async #checkTurn(): Promise<void> {
     const types = await selectedCandidateTypes(this.#connection)
     this.usesTurn = types.includes('relay')

@@ -1,7 +1,7 @@
 // Tests the rate limit on answering handshakes.
 
 import { describe, expect, it } from 'vitest'
-import { HandshakeLimit } from '../../../client/core/link/handshake-tasks.ts'
+import { HandshakeLimit } from '../../../client/core/link/handshake-limit.ts'
 import {
   HANDSHAKES_BURST,
   HANDSHAKES_OF_PEER_BURST,

@@ -1,0 +1,138 @@
+// Replaces the key of a persistent identity, and keeps its name and its storage. The *root* is the
+// secret seed from which an identity's keys are derived. Replaced roots stay in the storage as
+// *former* roots. The root of a replacement that has not finished is stored as *attempted*.
+
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
+import type { IdentitySecret } from '../api.ts'
+import type { Database, StoredIdentity } from './encrypted-storage.ts'
+import type { OpenIdentity } from './identity.ts'
+import {
+  ATTEMPTED,
+  announce,
+  FIRST,
+  FORMER,
+  leftoverDeletions,
+  OUTDATED,
+  replacedError,
+} from './identity-lifecycle.ts'
+import { rootFromSecret } from './identity-secret.ts'
+import type { Storage } from './storage.ts'
+import {
+  deriveKeys,
+  type IdentityLocation,
+  readRoots,
+  storeIdentity,
+  type UnlockedIdentity,
+  withUnlocked,
+} from './stored-identity.ts'
+
+/** The tab that holds this lock may call `secret()`, and change the identity's root. */
+export const SECRET_LOCK = 'secret'
+
+/** The identities that `replace` has opened, but not stored yet. */
+export const successors = new WeakSet<object>()
+
+/**
+ * Makes `root` the identity's root seed, and keeps the old one as a former root.
+ *
+ * The old root is stored before it is overwritten, so a crash between the two steps loses nothing.
+ * The data of other keys is deleted only if an edge has accepted the new one, because `secret()`
+ * may have given a wrong answer.
+ */
+export async function exchangeRoot(
+  location: IdentityLocation,
+  database: Database,
+  old: UnlockedIdentity,
+  root: Uint8Array,
+  { isAccepted = false } = {},
+): Promise<void> {
+  const peer = await identityFromRoot(location.cryptography.suite, root)
+  const id = peerIdText(peer.id)
+  if (id === old.id) {
+    // The secret gives the same key as before, so only the mark has to go.
+    return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
+  }
+
+  const changes = new Map(isAccepted ? await leftoverDeletions(old.storage, id) : [])
+
+  // The data of the very first key is not in a folder. Mark that key, in case it returns.
+  const formerRoots = await old.storage.list(FORMER)
+  if (formerRoots.length === 0) {
+    changes.set(FIRST + old.id, NO_BYTES)
+  }
+
+  // Unfinished replacements may have moved documents to other roots, so those become former roots.
+  for (const [key, attempted] of await old.storage.list(ATTEMPTED)) {
+    if (key !== ATTEMPTED + id) {
+      changes.set(key.replace(ATTEMPTED, FORMER), attempted)
+    }
+  }
+
+  changes.set(FORMER + old.id, old.secrets.root)
+  changes.set(OUTDATED + id, undefined)
+  await old.storage.commit(changes)
+
+  const secrets = { ...old.secrets, root, isOriginal: false }
+  await storeIdentity(location, database, secrets, { overwrites: true })
+  announce(location.device, location.name, id)
+}
+
+/** Implements `IdentityLifecycle.replace`. */
+export function replace<Result>(
+  location: IdentityLocation,
+  id: PeerId,
+  secret: IdentitySecret,
+  handOver: (next: OpenIdentity) => Promise<Result>,
+  abandoned: readonly string[] = [],
+): Promise<Result> {
+  return withUnlocked(location, async (old, database) => {
+    const { storage } = old
+    await storage.lock(SECRET_LOCK) // Closing the storage releases it.
+
+    // Another tab may have replaced the identity while we waited for the lock.
+    const stored = (await database.identity()) as StoredIdentity
+    if (peerIdText(stored.id) !== id) {
+      throw replacedError()
+    }
+
+    const root = await rootFromSecret(location.cryptography.suite.hash, secret)
+    const used = [old.secrets.root, ...(await readRoots(storage, FORMER))]
+    if (used.some((usedRoot) => equalBytes(usedRoot, root))) {
+      throw new WaypostError('identity-locked', 'the new secret has been used before', {
+        reason: 'secret-failed',
+        hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
+      })
+    }
+
+    const secrets = { ...old.secrets, root, isOriginal: false }
+    const peer = await identityFromRoot(location.cryptography.suite, root)
+
+    // An interrupted attempt may have moved documents to the identity of yet another secret.
+    for (const abandonedSecret of abandoned) {
+      await storeAttempt(location, storage, abandonedSecret)
+    }
+
+    const attempted = await readRoots(storage, ATTEMPTED)
+    const keys = await deriveKeys(location, { storage, secrets, peer }, [...used, ...attempted])
+    // Store the new root before any document moves to it, in case we are interrupted.
+    await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
+
+    const next = { ...keys, release: async () => {} }
+    successors.add(next)
+
+    const result = await handOver(next)
+    await exchangeRoot(location, database, old, root, { isAccepted: true })
+    return result
+  })
+}
+
+/** Stores the root of a secret that an unfinished replacement has used. */
+async function storeAttempt({ cryptography }: IdentityLocation, storage: Storage, secret: string) {
+  const root = await rootFromSecret(cryptography.suite.hash, () => secret)
+  const { id } = await identityFromRoot(cryptography.suite, root)
+  await storage.commit(new Map([[ATTEMPTED + peerIdText(id), root]]))
+}

@@ -1,0 +1,31 @@
+// The parts of Node's modules that sqlite.ts uses. The client is compiled without Node's types.
+
+export interface Sqlite {
+  readonly DatabaseSync: new (path: string) => Connection
+}
+
+export interface Connection {
+  exec(sql: string): void
+  prepare(sql: string): Statement
+  close(): void
+}
+
+interface Statement {
+  all(...values: unknown[]): readonly unknown[]
+  run(...values: unknown[]): { readonly changes: number | bigint }
+}
+
+export interface Files {
+  existsSync(path: string): boolean
+  mkdirSync(path: string, options: { recursive: true; mode: number }): unknown
+  openSync(path: string, flags: string, mode: number): number
+  closeSync(file: number): void
+  readdirSync(path: string): string[]
+  statSync(path: string, options: { throwIfNoEntry: false }): { readonly ino: number } | undefined
+  rmSync(path: string, options: { force: true }): void
+}
+
+export interface Process {
+  readonly versions?: { readonly node?: string }
+  getBuiltinModule?(name: string): unknown
+}

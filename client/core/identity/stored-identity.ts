@@ -1,0 +1,240 @@
+// Reads, decrypts and writes the record in which a device stores an identity. The record holds two
+// secrets: the *root*, from which the identity's keys are derived, and the key of its storage.
+
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
+import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
+import {
+  type OpenProblem,
+  openSecrets,
+  type Secrets,
+  sealSecrets,
+} from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import { subtleFor } from '../base/platform.ts'
+import { checkDirectory } from './argument-checks.ts'
+import { withDeviceSession } from './device-session.ts'
+import {
+  type Database,
+  type Device,
+  encryptedStorage,
+  type StoredIdentity,
+} from './encrypted-storage.ts'
+import { type Identity, openSuite, withSession } from './identity.ts'
+import { storageOfKey } from './identity-lifecycle.ts'
+import { browserDevice } from './indexeddb.ts'
+import { PassStore } from './pass-store.ts'
+import { nodeDevice } from './sqlite.ts'
+import type { Storage } from './storage.ts'
+
+/** Where an identity is stored, and how to open it. */
+export interface IdentityLocation {
+  readonly device: Device
+  readonly cryptography: StorageCrypto & { readonly suite: Suite }
+  readonly name: string
+  readonly passphrase: string | undefined
+}
+
+/** A stored identity that has been decrypted. */
+export interface UnlockedIdentity {
+  readonly id: PeerId
+  readonly secrets: Secrets
+  /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
+  readonly peer: Peer
+  /** The whole storage, including the folders of all keys. */
+  readonly storage: Storage & { close(): Promise<void> }
+}
+
+export interface ProblemDescription {
+  readonly reason: IdentityReason
+  readonly text: string
+}
+
+export async function unlock(
+  location: IdentityLocation,
+  database: Database,
+  stored: StoredIdentity | 'damaged' | undefined,
+): Promise<UnlockedIdentity> {
+  const { secrets, peer } = await decryptSecrets(location, stored)
+  const storage = await encryptedStorage(location.cryptography, secrets.store, database)
+  return { id: peerIdText(peer.id), secrets, peer, storage }
+}
+
+/**
+ * Runs the work on its own connection to the database, which stays open if the client closes
+ * meanwhile.
+ */
+export async function withUnlocked<Result>(
+  location: IdentityLocation,
+  work: (unlocked: UnlockedIdentity, database: Database) => Promise<Result>,
+): Promise<Result> {
+  const database = await location.device.open(location.name)
+  let unlocked: UnlockedIdentity | undefined
+
+  try {
+    unlocked = await unlock(location, database, await database.identity())
+    return await work(unlocked, database)
+  } finally {
+    if (unlocked) {
+      wipe(unlocked.secrets)
+    }
+
+    await (unlocked?.storage ?? database).close()
+  }
+}
+
+export async function readRoots(storage: Storage, folder: string): Promise<Uint8Array[]> {
+  const entries = await storage.list(folder)
+  return entries.map(([, root]) => root)
+}
+
+/**
+ * Returns what a client needs: the current identity with its storage, and the former identities.
+ */
+export async function deriveKeys(
+  { cryptography: { suite } }: IdentityLocation,
+  { storage, secrets, peer }: Omit<UnlockedIdentity, 'id'>,
+  formerRoots: Uint8Array[],
+) {
+  const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
+    ...identity,
+    featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
+  })
+
+  const current = await withDeviceSession(suite, peer, secrets.isOriginal, storage)
+  const identity = await withFeatureKey(current, secrets.root)
+
+  const former = await Promise.all(
+    formerRoots.map(async (root) => {
+      const formerPeer = await identityFromRoot(suite, root)
+      return withFeatureKey(await withSession(suite, formerPeer), root)
+    }),
+  )
+
+  const hasFormer = formerRoots.length > 0
+  const keyStorage = await storageOfKey(storage, identity.id, hasFormer)
+  return {
+    identity,
+    former: former.filter(({ id }) => id !== identity.id),
+    storage: keyStorage,
+    passes: new PassStore(keyStorage),
+  }
+}
+
+/** Chooses where identities are stored: in `hosted` if it is given, in IndexedDB, or in files. */
+export async function openDevice(
+  directory: string | undefined,
+  hosted?: Device,
+): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
+  checkDirectory('identities', directory)
+  const subtle = subtleFor('identities')
+  const isBrowser = typeof indexedDB !== 'undefined'
+  if (isBrowser && directory !== undefined) {
+    throw new TypeError('identities: a browser has no directories; leave out the directory')
+  }
+
+  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks)) {
+    throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
+  }
+
+  const device = hosted ?? (isBrowser ? browserDevice : nodeDevice(subtle, directory))
+  if (device === undefined) {
+    throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
+  }
+
+  return { device, cryptography: { subtle, suite: await openSuite() } }
+}
+
+/** Returns undefined if there is no identity of this name. */
+export async function readIdentity(
+  device: Device,
+  name: string,
+): Promise<StoredIdentity | 'damaged' | undefined> {
+  if (!(await device.names()).includes(name)) {
+    return undefined
+  }
+
+  const database = await device.open(name)
+  try {
+    return await database.identity()
+  } finally {
+    database.close()
+  }
+}
+
+/** Resolves to the id, or to undefined if another tab or process created the identity first. */
+export async function storeIdentity(
+  { device, cryptography, name, passphrase }: IdentityLocation,
+  database: Database,
+  secrets: Secrets,
+  { overwrites = false } = {},
+): Promise<Uint8Array | undefined> {
+  const { id } = await identityFromRoot(cryptography.suite, secrets.root)
+  const algorithm = { name: 'AES-GCM', length: 256 }
+
+  // WebCrypto returns a single key for a symmetric algorithm, although our type for `generateKey`
+  // declares only key pairs.
+  const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
+    'encrypt',
+    'decrypt',
+  ])
+  const locked = passphrase !== undefined
+  const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
+
+  const isStored = await database.add({ id, locked, sealed, key }, overwrites)
+  return isStored ? id : undefined
+}
+
+const OPEN_PROBLEMS: Readonly<Record<OpenProblem, ProblemDescription>> = {
+  damaged: { reason: 'identity-damaged', text: 'is damaged; forget it and import a backup' },
+  locked: { reason: 'passphrase-missing', text: 'needs its passphrase' },
+  'wrong-passphrase': { reason: 'wrong-passphrase', text: 'cannot be opened with this passphrase' },
+}
+
+/** Rejects if the identity is missing or damaged, or if the passphrase does not open it. */
+export async function decryptSecrets(
+  { device, cryptography, name, passphrase }: IdentityLocation,
+  stored: StoredIdentity | 'damaged' | undefined,
+): Promise<Pick<UnlockedIdentity, 'secrets' | 'peer'>> {
+  const openError = (problem: OpenProblem, detail = '') => {
+    const { reason, text } = OPEN_PROBLEMS[problem]
+    return identityError(reason, `the identity '${name}' ${device.where} ${text}${detail}`)
+  }
+
+  if (stored === undefined) {
+    throw notFoundError(device, name)
+  }
+
+  if (stored === 'damaged') {
+    throw openError(stored)
+  }
+
+  const { id, locked, sealed, key } = stored
+  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
+  if (typeof secrets === 'string') {
+    // The result names a problem. It may be that a passphrase was given where none is set.
+    const isPassphraseNeedless = !locked && secrets === 'wrong-passphrase'
+    throw openError(secrets, isPassphraseNeedless ? '; it has none' : '')
+  }
+
+  const peer = await identityFromRoot(cryptography.suite, secrets.root)
+  if (!equalBytes(peer.id, id)) {
+    throw openError('damaged')
+  }
+
+  return { secrets, peer }
+}
+
+export function notFoundError(device: Device, name: string): WaypostError {
+  return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
+}
+
+export function wipe(secrets: Secrets): void {
+  secrets.root.fill(0)
+  secrets.store.fill(0)
+}

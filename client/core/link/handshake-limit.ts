@@ -1,0 +1,52 @@
+// The rate limit for answering handshakes, each of which costs post-quantum cryptography.
+
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
+import {
+  HANDSHAKES_BURST,
+  HANDSHAKES_OF_PEER_BURST,
+  HANDSHAKES_OF_PEER_PER_SECOND,
+  HANDSHAKES_PER_SECOND,
+} from '../../../protocol/core/session/key-exchange/limits.ts'
+
+const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
+const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
+/**
+ * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket
+ * refills, so only full buckets are evicted.
+ */
+const PEERS_MAX = 256
+
+/**
+ * Limits the rate at which handshakes are answered, both in total and for each peer, so that one
+ * peer cannot lock out the others.
+ */
+export class HandshakeLimit {
+  readonly #nowMs: () => number
+  /** A token bucket is stored as one number: the time at which it will be full again. */
+  readonly #peerBuckets = new BoundedMap<string, number>(PEERS_MAX)
+  #totalBucket = FULL
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs
+  }
+
+  /**
+   * Counts a handshake from a peer. Returns false if it exceeds the rate limit and must not be
+   * answered.
+   */
+  admits(peer: string): boolean {
+    const nowMs = this.#nowMs()
+    const forPeer = take(this.#peerBuckets.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
+    const total = take(this.#totalBucket, TOTAL_RATE, 1, nowMs)
+
+    // A refused handshake is charged to neither bucket.
+    if (!forPeer.ok || !total.ok) {
+      return false
+    }
+
+    this.#totalBucket = total.paidUntilMs
+    this.#peerBuckets.set(peer, forPeer.paidUntilMs)
+    return true
+  }
+}

@@ -1,0 +1,37 @@
+// The options and settings that decide when a link sends a reliable message.
+
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
+import type { Gate } from '../../../protocol/core/link/sender.ts'
+import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import type { Endpoint } from '../base/types.ts'
+
+export interface LinkSendOptions {
+  readonly priority?: Priority
+  /**
+   * The part of a bandwidth limit that the message counts against.
+   *
+   * Default: `live`. Streams are shaped elsewhere, and the client's own service messages must not
+   * wait, so those lanes default to `exempt`.
+   */
+  readonly share?: Share | 'exempt'
+  readonly timeoutMs?: number
+  readonly signal?: AbortSignal
+}
+
+/** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */
+export interface MessageShaper {
+  /** Counts a channel message or a reply towards the download limit. */
+  received(from: Endpoint, bytes: number): void
+  /** Returns the gate that holds a message back until the upload limit allows it. */
+  gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
+  /**
+   * Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room.
+   */
+  broadcastTurn(bytes: number): Promise<unknown> | undefined
+}
+
+export interface PeerLinkSettings extends LinkSettings {
+  readonly shaper?: MessageShaper
+}
