@@ -617,7 +617,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   async #loadNegotiation(): Promise<void> {
     const direct = await this.#options.loadDirect()
-    this.#loadingNegotiation = undefined // If the download failed, we try again with the next message.
+    this.#loadingNegotiation = undefined // After a failed download, the next message tries again.
 
     if (!this.isClosed) {
       this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
