@@ -17,6 +17,7 @@ import {
   parseDocumentFrame,
   parsePage,
   parseRead,
+  parseSender,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
@@ -77,6 +78,7 @@ export const decoders: Decoders = {
     parseDocumentFrame,
     parseRead,
     parsePage,
+    parseSender,
     entryList: ofCodec(ENTRY_LIST),
     versionPage: ofCodec(VERSION_PAGE),
   },

@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { parseAddress } from '../../protocol/node/addresses.ts'
+import { parseAbilities, parseAddress, parseTcpDescription } from '../../protocol/node/addresses.ts'
 import { FrameReader } from '../../protocol/node/frames.ts'
 import { NAT_PMP, PCP } from '../../protocol/node/port-mapping.ts'
 import { chunksOf, type Decoders, ofText, unlessEmpty } from '../support/decoder.ts'
@@ -15,7 +15,7 @@ const REQUEST = {
 }
 
 export const decoders: Decoders = {
-  'protocol/node/addresses.ts': { parseAddress: ofText(parseAddress) },
+  'protocol/node/addresses.ts': { parseAddress: ofText(parseAddress), parseAbilities: ofText(parseAbilities), parseTcpDescription: ofText(parseTcpDescription) },
   'protocol/node/frames.ts': {
     tcpFrames: (bytes) => {
       const reader = new FrameReader(100_000)
