@@ -121,7 +121,8 @@ export class HostileDevice extends SimulatedDevice {
 
       const connection = new LogConnection((frame) => log.send(frame))
       this.#connection = connection
-      await connection.append(...(await make())).finally(() => connection.close())
+      const [entry, blob] = await make()
+      await connection.append(entry, { blob }).finally(() => connection.close())
     })
   }
 }
