@@ -104,8 +104,9 @@ export interface ClientStatus extends HandleStatus, Pick<Waypost, 'signOut'> {
  * root of your app, and pass the client down. `useStatus` tells whether the client is online.
  *
  * With `auth`, `error.code` is `signed-out` while nobody is logged in. Show your login page then,
- * and call `retry()` afterwards. The hook connects again by itself if the user's identity has been
- * replaced, or another user has logged in. Its `signOut` also works after the client has closed.
+ * and call `retry()` afterwards, in each tab. Only a client that is still open connects again by
+ * itself, if the user's identity is replaced or another user logs in. The hook's `signOut` also
+ * works after the client has closed.
  *
  * @example
  * const [waypost, { error, retry }] = useWaypost('/edge', { auth: '/api/waypost' })

@@ -544,7 +544,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
   #throwUnreachable(to: To, hint?: string): never {
     const { id, userId } = addressOf(to)
-    const problem = `the peer ${id ?? userId} is in no room with this client`
+    const problem = `the ${id ? 'peer' : 'user'} ${id ?? userId} is in no room with this client`
     throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
   }
 

@@ -51,6 +51,7 @@ export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
+export { sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { addressOf, belongsTo, contactOf } from './base/types.ts'

@@ -43,7 +43,7 @@ import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
-import { FOLDERS, SUCCESSOR } from './storage-keys.ts'
+import { FOLDERS, MARK, SUCCESSOR } from './storage-keys.ts'
 
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
@@ -239,7 +239,9 @@ export async function openMailHistory<Content = unknown>(
   options: MailHistoryOptions<Content>,
 ): Promise<MailHistory<Content>> {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  if (!hasFeature(getFeatureHost(waypost, 'documents'), 'mail')) {
+
+  const host = getFeatureHost(waypost, 'documents')
+  if (!hasFeature(host, 'mail')) {
     throw missingFeatureError('openMailHistory', 'mail')
   }
 
@@ -249,7 +251,11 @@ export async function openMailHistory<Content = unknown>(
   const settings = { ...limits, listed: false }
   const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
 
-  return new DocumentHistory(document, channel)
+  host.storage
+    .commit(new Map([[FOLDERS.history + document.id, MARK]]))
+    .catch(host.report.failure('marking a mail history'))
+
+  return new DocumentHistory(document, channel, waypost.userId)
 }
 
 export const moveDocuments: DocumentMover = async (waypost, next) =>

@@ -3,6 +3,7 @@
 // All of the user's devices receive a message and store it under the same key, so it is stored once.
 // What changes later is kept in maps of its own, where a device that stores it late cannot undo it.
 
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
   type CallOptions,
@@ -12,6 +13,7 @@ import {
   Listeners,
   type On,
 } from '../core/index.ts'
+import { sendToEach } from '../core/internals.ts'
 import type { SharedDocument } from './api.ts'
 
 /** The options of `openMailHistory()`. */
@@ -27,6 +29,7 @@ export interface HistoryMessage<Content = unknown> {
   readonly userId: string | undefined
   /** True if this user has sent the message, from any device. */
   readonly isOwn: boolean
+  /** Any value that a channel can carry, including a `Date`, a `Map` or bytes. */
   readonly content: Content
   /** By the sender's clock, which may be wrong. */
   readonly sentAt: Date
@@ -51,12 +54,20 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    * Lists a message at once, and sends it. Resolves when it is in the recipient's mailbox, or has
    * waited in this device's outbox for 30 seconds. Its `state` tells what happens after that.
    *
+   * With a list in `to`, each recipient's conversation gets its own message. The list may include
+   * this user, who is skipped. If some recipients fail, the error's `failures` lists them, and the
+   * others still get the message.
+   *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
    * @example
    * const history = await openMailHistory<string>(waypost, 'dm')
    * await history.send('Lunch?', { to: { userId: 'bob' } })
+   * await history.send('Lunch!', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
    */
-  send(content: Content, options: { readonly to: { readonly userId: string } }): Promise<void>
+  send(
+    content: Content,
+    options: { readonly to: { readonly userId: string } | readonly { readonly userId: string }[] },
+  ): Promise<void>
   /**
    * Marks the messages from a user as read, on all devices. Their sender is not told.
    *
@@ -91,10 +102,15 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
   readonly on: On<MailHistoryEvents>
 }
 
-interface StoredMessage<Content> {
+interface User {
+  readonly userId: string
+}
+
+interface StoredMessage {
   readonly userId: string | undefined
   readonly isOwn: boolean
-  readonly content: Content
+  /** In CBOR, as on the channel. Yjs would turn a `Date`, a `Map` or a `Set` into `{}`. */
+  readonly encodedContent: Uint8Array
   readonly sentAtMs: number
 }
 
@@ -104,20 +120,24 @@ const ownKey = (messageId: string) => `sent ${messageId}`
 export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel<Content>
+  readonly #ownUserId: string | undefined
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
   readonly #storedMessages
   /** The state of each message that is no longer `pending` or `unread`. */
   readonly #states
   readonly #deletedKeys
+  /** Each message is decoded once, so its content stays the same object from list to list. */
+  readonly #contents = new WeakMap<StoredMessage, Content>()
   #cachedList: readonly HistoryMessage<Content>[] | undefined
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(document: SharedDocument, channel: Channel<Content>) {
+  constructor(document: SharedDocument, channel: Channel<Content>, ownUserId: string | undefined) {
     const { doc, signal } = document
     this.#document = document
     this.#channel = channel
-    this.#storedMessages = doc.getMap<StoredMessage<Content>>('messages')
+    this.#ownUserId = ownUserId
+    this.#storedMessages = doc.getMap<StoredMessage>('messages')
     this.#states = doc.getMap<HistoryMessage['state']>('states')
     this.#deletedKeys = doc.getMap<true>('deleted')
     signal.throwIfAborted()
@@ -156,7 +176,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       .sort(([oneId, one], [otherId, other]) => {
         return one.sentAtMs - other.sentAtMs || (oneId < otherId ? -1 : 1)
       })
-      .map(([id, { userId, isOwn, content, sentAtMs }]) => {
+      .map(([id, stored]) => {
+        const { userId, isOwn, sentAtMs } = stored
+        const content = this.#decodeContent(stored)
         const state = this.#states.get(id) ?? (isOwn ? 'pending' : 'unread')
         return { id, userId, isOwn, content, sentAt: new Date(sentAtMs), state }
       })
@@ -164,17 +186,29 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.#cachedList
   }
 
-  async send(content: Content, options: { readonly to: { readonly userId: string } }) {
-    const userId = options?.to?.userId
-    if (typeof userId !== 'string') {
-      throw new TypeError('history.send: name the recipient with { to: { userId } }')
+  async send(content: Content, options: { readonly to: User | readonly User[] }): Promise<void> {
+    const recipients = [options?.to].flat()
+    if (recipients.some((recipient) => typeof recipient?.userId !== 'string')) {
+      throw new TypeError('history.send: `to` must be { userId }, or a list of them')
     }
 
     this.#document.signal.throwIfAborted()
 
+    const encodedContent = encodeCbor([content], 'message')
+    const sendTo = (user: User) => this.#sendTo(user, content, encodedContent)
+    if (!Array.isArray(options.to)) {
+      return sendTo(options.to as User)
+    }
+
+    // This user gets the message through the history, but only if it is sent to somebody else.
+    const others = recipients.filter(({ userId }) => userId !== this.#ownUserId)
+    await sendToEach(others.length > 0 ? others : recipients, (user) => sendTo(user as User))
+  }
+
+  async #sendTo({ userId }: User, content: Content, encodedContent: Uint8Array): Promise<void> {
     const sending = this.#channel.send(content, { to: { userId } })
     const key = ownKey(sending.id)
-    this.#store(key, { userId, isOwn: true, content, sentAtMs: Date.now() })
+    this.#store(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
 
     try {
       await sending
@@ -220,7 +254,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       // Only a copy of what the user has sent from another device names a recipient.
       const isOwn = to !== undefined
       const key = isOwn ? ownKey(id) : `received ${from.userId ?? from.id} ${id}`
-      this.#store(key, { userId: (to ?? from).userId, isOwn, content, sentAtMs: sentAt.getTime() })
+      const { userId } = to ?? from
+      const encodedContent = encodeCbor([content], 'message')
+      this.#store(key, { userId, isOwn, encodedContent, sentAtMs: sentAt.getTime() })
 
       // Mail is deleted once its listener has finished.
       await this.#waitUntilSaved()
@@ -240,7 +276,16 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
   }
 
-  #store(key: string, message: StoredMessage<Content>): void {
+  #decodeContent(message: StoredMessage): Content {
+    if (!this.#contents.has(message)) {
+      const [content] = decodeCbor(message.encodedContent)
+      this.#contents.set(message, content as Content)
+    }
+
+    return this.#contents.get(message) as Content
+  }
+
+  #store(key: string, message: StoredMessage): void {
     if (!this.#storedMessages.has(key) && !this.#deletedKeys.has(key)) {
       this.#storedMessages.set(key, message)
     }

@@ -31,6 +31,8 @@ export const FOLDERS = {
   checked: 'checked/',
   /** Marks a deleted document, so that opening its name does not create it again. */
   deleted: 'deleted/',
+  /** Marks a mail history, so that `signOut()` does not describe it as an edited document. */
+  history: 'history/',
 } as const
 
 /**

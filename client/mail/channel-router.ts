@@ -94,7 +94,7 @@ class ChannelRouter implements MessageRouter {
     }
 
     const { id, userId } = addressOf(to)
-    const message = `the peer ${id ?? userId} is in no room with this client`
+    const message = `the ${id ? 'peer' : 'user'} ${id ?? userId} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
     throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
   }

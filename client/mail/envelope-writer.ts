@@ -256,6 +256,9 @@ function explainMissingPrekeys(
   switch (result.kind) {
     case 'unavailable':
       return TRY_LATER
+    case 'no-prekeys':
+      // Unlike a put, a request for prekeys does not check our list, so the device may be gone.
+      return { kind: 'devicesChanged' }
     case 'no-mailbox':
       return { kind: 'refused', failure: noMailbox(to) }
     case 'failed': {

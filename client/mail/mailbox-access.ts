@@ -55,7 +55,9 @@ export type BundleResult =
   | { readonly kind: 'ready'; readonly bundle: Bundle | undefined }
   /** No edge has a mailbox for the device. */
   | { readonly kind: 'no-mailbox' }
-  /** An edge is unreachable, or the device has not published prekeys yet. Try again later. */
+  /** The mailbox has no prekeys: its device has been removed, or has not published any yet. */
+  | { readonly kind: 'no-prekeys' }
+  /** An edge is unreachable. Try again later. */
   | { readonly kind: 'unavailable' }
   /** The prekeys cannot be used, and the error tells the application why. */
   | { readonly kind: 'failed'; readonly error: WaypostError }
@@ -208,8 +210,7 @@ export class MailboxAccess {
       this.#rememberChallenge(api, to, answer.challenge)
 
       if (answer.bundle === undefined) {
-        // The mailbox is new, and its owner has not published prekeys yet.
-        return { kind: 'unavailable' }
+        return { kind: 'no-prekeys' }
       }
 
       const bundle = await readBundle(

@@ -188,7 +188,10 @@ export async function describeUnsentMail(storage: Storage): Promise<string | und
   const unaddressed = await UNADDRESSED.read(storage)
 
   const queued = messages.filter(({ state }) => state === 'queued')
-  const unsent = [...queued.map(({ to }) => to), ...unaddressed.map(({ userId }) => userId)]
+  const unsent = [
+    ...queued.map(({ to, userId }) => userId ?? to),
+    ...unaddressed.map(({ userId }) => userId),
+  ]
   if (unsent.length === 0) {
     return undefined
   }

@@ -64,3 +64,56 @@ it('rejects a message that cannot be sent, and lists it as failed', async () => 
   expect(await errorCode(ada.send('Hello?', 'nobody'))).toBe('user-unknown')
   expect(linesOf(ada.history)).toEqual(['to nobody: Hello? (failed)'])
 })
+
+it('keeps every value that a channel can carry, also for a later device', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  const content = {
+    at: new Date(1_000),
+    votes: new Map([['yes', new Set([1, 2])]]),
+    large: 2n ** 70n,
+    samples: Float32Array.of(0.5),
+  }
+
+  await ada.send(content as never, 'bob')
+  await team.advance(MINUTE)
+  const later = [await open('ada', 'phone'), await open('bob', 'phone')]
+  await team.advance(MINUTE)
+
+  for (const { history } of [ada, bob, ...later]) {
+    expect(history.messages.map((message) => message.content)).toEqual([content])
+  }
+})
+
+it('sends to each other user in a list, and names those who have failed', async () => {
+  const [ada, bob, cy] = [await open('ada'), await open('bob'), await open('cy')]
+  const to = ['ada', 'bob', 'nobody', 'cy', 'bob'].map((userId) => ({ userId }))
+
+  await expect(ada.tab.run(() => ada.history.send('Lunch?', { to }))).rejects.toMatchObject({
+    failures: [{ to: { userId: 'nobody' } }],
+  })
+  await team.advance(MINUTE)
+
+  expect(linesOf(ada.history).sort()).toEqual([
+    'to bob: Lunch? (delivered)',
+    'to cy: Lunch? (delivered)',
+    'to nobody: Lunch? (failed)',
+  ])
+  for (const { history } of [bob, cy]) {
+    expect(linesOf(history)).toEqual(['from ada: Lunch? (unread)'])
+  }
+})
+
+it('is not counted as an edited document when signing out', async () => {
+  const [ada] = [await open('ada'), await open('bob')]
+  const notes = await ada.tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  await ada.send('Hello', 'bob')
+  await team.advance(MINUTE)
+
+  ada.tab.device.goOffline()
+  await ada.tab.run(() => notes.doc.getText('text').insert(0, 'Agenda'))
+  await ada.send('Lunch?', 'bob')
+
+  await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow(
+    'not yet sent edits to 1 document and changes to the message history and 1 message to bob',
+  )
+})

@@ -167,7 +167,7 @@ export async function waitUntilSent(
 
     const edits = await describeUnsentEdits(storageOf('documents'))
     const mail = await describeMail()
-    unsent = [edits, mail].filter(Boolean).join(' and ')
+    unsent = [...edits, mail].filter(Boolean).join(' and ')
     if (unsent === '') {
       return
     }
@@ -179,14 +179,22 @@ export async function waitUntilSent(
 }
 
 /** Reads the documents' storage directly, because this page may not have loaded their code. */
-async function describeUnsentEdits(documents: Storage): Promise<string | undefined> {
+async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   const pending = await documents.list('pending/')
 
   // A key with a '~' holds bookkeeping rather than an edit.
   const edits = pending.filter(([key]) => !key.includes('~'))
   const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
 
-  return documentIds.size > 0 ? `edits to ${pluralize(documentIds.size, 'document')}` : undefined
+  // A mail history is stored as a document, but the user does not know it as one.
+  const histories = await documents.list('history/')
+  const unsentHistories = histories.filter(([key]) => documentIds.has(key.split('/')[1]))
+  const editedCount = documentIds.size - unsentHistories.length
+
+  return [
+    ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
+    ...(unsentHistories.length > 0 ? ['changes to the message history'] : []),
+  ]
 }
 
 function pluralize(count: number, noun: string): string {

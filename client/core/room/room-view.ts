@@ -879,7 +879,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     throw new WaypostError(
       'peer-unreachable',
-      `the peer ${id ?? userId} is not in the room '${this.room}'`,
+      `the ${id ? 'peer' : 'user'} ${id ?? userId} is not in the room '${this.room}'`,
     )
   }
 

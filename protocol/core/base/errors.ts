@@ -23,7 +23,7 @@ export const HINTS = {
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
-    'Try again when the peer is back. Only mail (`waypost.channel().send` with an `identity`) waits for it.',
+    'Try again when the peer is back. Only mail (`waypost.channel()` with `features: [mail]`) waits.',
   declined: 'The peer rejected the request, or could not answer it.',
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',

@@ -101,7 +101,7 @@ export interface Listing {
 export type PutOutcome =
   /** The mailbox has the messages up to this one. */
   | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
-  /** The device list has changed, and must be fetched again. */
+  /** The device list has changed or may have, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }
   /** A temporary failure. Unless the mailbox has answered, it may have stored the messages. */
   | { readonly kind: 'later'; readonly retryAfterMs: number; readonly isAnswered?: boolean }

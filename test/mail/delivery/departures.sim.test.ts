@@ -71,9 +71,8 @@ describe.each([{ sharesRoom: true }, { sharesRoom: false }])('%o', ({ sharesRoom
     const team = await startTeam()
     const { ada, di } = await startConversation(team)
 
-    await di.run(async (waypost) => {
-      return team.sdk.replaceIdentity(waypost, { secret: await team.secret('di', 2) })
-    })
+    const secret = () => team.secret('di', 2)
+    await di.run((waypost) => team.sdk.replaceIdentity(waypost, { secret }))
     const received = await listen(await team.device('di').open({ version: 2 }))
     await send(ada, 'New key?', 'di')
     ada.crash()
