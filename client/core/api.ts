@@ -587,9 +587,11 @@ export interface RoomSelf<Presence extends object = DeclaredPresence> extends Co
   readonly presence: Presence
 }
 
-/** The host of a room. Pass it as `to` in order to address the host. */
+/** The host of a room. Pass it as `to` of a message or a request, even if you are the host. */
 export interface RoomHost {
   readonly id: PeerId
+  /** Undefined for a guest, and on an open edge. */
+  readonly userId?: string | undefined
   readonly connectionId: string
   /**
    * Higher than the term of any earlier host of the room, even after the edge has restarted. Terms
@@ -597,6 +599,10 @@ export interface RoomHost {
    * ignore a host that has been replaced and does not know it yet.
    */
   readonly term: number
+  /**
+   * True if this tab is the host and is connected. A host that has lost its connection cannot know
+   * its successor, so the other fields still describe it until it is back.
+   */
   readonly isSelf: boolean
 }
 
@@ -618,7 +624,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
   unapproved(): void
   /**
    * The room has another host or a new term, because the host left or lost its connection, or the
-   * edge restarted. A host that was replaced while it was offline gets this event when it is back.
+   * edge restarted. A host also gets this event when it loses its connection, and when it is back.
    */
   host(host: RoomHost): void
   /**
@@ -776,6 +782,9 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
  * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the
  * recipient's tabs and devices: on a room's channel those in the room, and on `waypost.channel()`
  * also those that are offline. Requests, streams and files go to one connected tab.
+ *
+ * Your own tab gets a message or a request only if you name that very tab on a room's channel, as
+ * `room.self` does.
  *
  * `send()`, `sendFile()` and `addMedia()` also take a list. An empty list means nobody. A recipient
  * that is listed twice, or is a `Peer` whose id or user is listed too, counts once.

@@ -328,7 +328,7 @@ export class Channels<From extends Contact> {
       throw new TypeError('request: `to` is missing; name a peer')
     }
 
-    const endpoint = this.#owner.endpointOf(options.to)
+    const endpoint = this.#owner.findOwnEndpoint?.(options.to) ?? this.#owner.endpointOf(options.to)
     const requestNumber = ++this.#lastRequestNumber
     const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
     const bytes = encodeMessage(this.#owner.room, {

@@ -56,6 +56,8 @@ export interface ChannelOwner {
    * has no endpoint.
    */
   endpointOf(to: To): Endpoint
+  /** Returns our own endpoint if `to` names this very tab. It takes requests, but no streams. */
+  findOwnEndpoint?(to: To): Endpoint | undefined
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
   /**

@@ -56,9 +56,12 @@ import {
   type ChannelOwner,
   type OwnerSendOptions,
   type ReceivedMessage,
+  readMessage,
   reject,
 } from '../channels/messages.ts'
 import type { Tracer } from '../extensions.ts'
+import { rejectionError } from '../link/deliveries.ts'
+import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import { addMedia, type MediaServices } from './add-media.ts'
@@ -66,6 +69,7 @@ import type { MessageDelivery } from './message-delivery.ts'
 import { openTraffic } from './room-traffic.ts'
 import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { SelfAndHost } from './self-and-host.ts'
+import { setSendDeadline, type TimedOptions } from './sending.ts'
 
 const ROOM_EVENTS = [
   'join',
@@ -531,7 +535,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** The event waits until the list of peers reflects whatever has caused the change. */
   #announceHost(host: RoomHost): void {
     queueMicrotask(() => {
-      if (this.#selfAndHost.host === host) {
+      if (this.#selfAndHost.host === host && this.#state !== 'closed') {
         this.shared.emit('host', host)
       }
     })
@@ -782,11 +786,18 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#checkOpen()
     this.#client.links.messageAtMs = nowMs()
 
+    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    if (to !== undefined && this.findOwnEndpoint(to)) {
+      const sending = this.#sendToSelf(bytes, limits)
+
+      // The sender of an unreliable message never learns that it was rejected.
+      return options.reliable === false ? sending.catch(() => 'direct') : sending
+    }
+
     if (options.reliable === false) {
       return this.#sendUnreliable(bytes, to)
     }
 
-    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) {
       return this.delivery.send(bytes, limits)
     }
@@ -801,6 +812,38 @@ export class RoomView implements ChannelOwner, ApplicationView {
     })
 
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+  }
+
+  /** Passes a message to our own channels, as if it had arrived over a direct link. */
+  async #sendToSelf(bytes: Uint8Array, options: TimedOptions): Promise<Via> {
+    // Listeners must not run before the call that sends to them has returned.
+    await Promise.resolve()
+    this.#checkOpen()
+
+    const outcome = Promise.withResolvers<Via>()
+    const cancelDeadline = setSendDeadline(this.#active.connection, options, outcome.reject)
+    const handling = createHandling(
+      (rejection) =>
+        rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
+      () => {},
+    )
+
+    const { endpoint } = this.#selfAndHost
+    const message = readMessage(endpoint, bytes, 'direct', handling)
+    if (message === undefined) {
+      handling.refuse('invalid')
+    } else {
+      const self = this.#selfAndHost.self(this.#presence)
+      this.channels.receive({ ...message, from: { ...self, state: 'connected', via: 'direct' } })
+    }
+
+    return outcome.promise.finally(cancelDeadline)
+  }
+
+  findOwnEndpoint(to: To): Endpoint | undefined {
+    const { endpoint } = this.#selfAndHost
+    const isThisTab = addressOf(to).connectionId === endpoint.connectionId
+    return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
   }
 
   /** Returns the route to the first recipient. */
@@ -877,6 +920,15 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return found
     }
 
+    const isOnlyUs = connectionId
+      ? this.findOwnEndpoint(to)
+      : belongsTo(this.#selfAndHost.endpoint, to)
+    if (isOnlyUs) {
+      throw new WaypostError('peer-unreachable', '`to` names nobody in the room but this tab', {
+        hint: 'A tab can send itself only messages and requests, with `to: room.self`.',
+      })
+    }
+
     throw new WaypostError(
       'peer-unreachable',
       `the peer ${id ?? userId} is not in the room '${this.room}'`,
@@ -915,6 +967,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   #shutDown(error: WaypostError): void {
+    this.#selfAndHost.interrupted()
     this.#members.clear()
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })

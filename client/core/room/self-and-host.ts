@@ -4,7 +4,7 @@
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { Fields, RoomHost, RoomSelf } from '../api.ts'
-import { isServerUser } from '../base/types.ts'
+import { type Endpoint, isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 
@@ -27,9 +27,14 @@ export class SelfAndHost {
     this.host = { id: identity.id, connectionId: identity.connectionId, term: 0, isSelf: true }
   }
 
-  self(presence: Fields): RoomSelf<Fields> {
+  get endpoint(): Endpoint {
     const { id, connectionId } = this.#identity
-    const { userId, claims } = this.#connection.machine.roster.access.get(connectionId) ?? {}
+    return { id, connectionId, access: this.#connection.machine.roster.access.get(connectionId) }
+  }
+
+  self(presence: Fields): RoomSelf<Fields> {
+    const { id, connectionId, access } = this.endpoint
+    const { userId, claims } = access ?? {}
 
     const last = this.#self
     const isUnchanged =
@@ -61,22 +66,37 @@ export class SelfAndHost {
     const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
     this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
     this.#dispatch({ kind: 'entered' })
+
+    // The election reports nothing if we have kept our term, but we stepped down in the meantime.
+    if (this.host.connectionId === this.#identity.connectionId && !this.host.isSelf) {
+      this.#publish({ ...this.host, isSelf: true })
+    }
   }
 
+  /** A host without a socket steps down, because the others replace it as soon as they notice. */
   interrupted(): void {
     this.#dispatch({ kind: 'interrupted' })
+
+    if (this.host.isSelf) {
+      this.#publish({ ...this.host, isSelf: false })
+    }
+  }
+
+  #publish(host: RoomHost): void {
+    this.host = host
+    this.#onHost(host)
   }
 
   /** Feeds the election, and publishes the new host if it has chosen one. */
   #dispatch(input: ElectionInput): void {
     for (const { member, term } of this.#election.receive(input)) {
       const isSelf = member === this.#identity.connectionId
-      const elected = isSelf ? this.#identity : this.#connection.machine.roster.of(member)
+      const elected = isSelf ? this.endpoint : this.#connection.machine.roster.of(member)
 
       // If the roster has already lost the member, its departure follows and elects another.
       if (elected !== undefined) {
-        this.host = { id: elected.id, connectionId: member, term, isSelf }
-        this.#onHost(this.host)
+        const { id, access } = elected
+        this.#publish({ id, userId: access?.userId, connectionId: member, term, isSelf })
       }
     }
   }

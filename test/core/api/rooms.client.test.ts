@@ -69,13 +69,13 @@ describe('the host', () => {
     const name = newRoom()
     const ada = await (await openClient(proxy.url)).join(name)
     const bob = await (await openClient(edge.url)).join(name)
-    const change = new Promise<RoomHost>((resolve) => ada.on('host', resolve))
 
     proxy.refuse()
     await expect.poll(() => bob.host.isSelf).toBe(true)
-    expect(ada.host.isSelf).toBe(true)
+    await expect.poll(() => ada.host.isSelf).toBe(false)
     expect(ada.host.term).toBeLessThan(bob.host.term)
 
+    const change = new Promise<RoomHost>((resolve) => ada.on('host', resolve))
     proxy.recover()
     expect(await change).toEqual({ ...bob.host, isSelf: false })
   })

@@ -1,0 +1,84 @@
+// Tests what a room's host needs: sending to itself, and stepping down while it is disconnected.
+
+import { expect, it } from 'vitest'
+import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'
+
+/** Ada joins first, so she is the host. */
+async function startGame() {
+  const team = await startTeam()
+  const ada = await team.device('ada').open()
+  const bob = await team.device('bob').open()
+  const adas = await ada.run((waypost) => waypost.join('game', { presence: { name: 'Ada' } }))
+  const bobs = await bob.run((waypost) => waypost.join('game'))
+
+  return { team, ada, bob, adas, bobs }
+}
+
+it('delivers copies to our own tab, later and in order, but no broadcasts', async () => {
+  const { ada, adas } = await startGame()
+  const received: unknown[] = []
+
+  const reply = await ada.run(async () => {
+    const moves = adas.channel('moves')
+    moves.on('message', (move, { from }) => {
+      received.push(move)
+      return from
+    })
+    await moves.send('to the others')
+
+    const move = { step: 1 }
+    const sending = moves.send(move, { to: [adas.self] })
+    move.step = 2
+    expect(received).toEqual([])
+
+    const [from] = await Promise.all([moves.request(move, { to: adas.host }), sending])
+    return from
+  })
+
+  expect(received).toEqual([{ step: 1 }, { step: 2 }])
+  expect(reply).toEqual({ ...adas.self, state: 'connected', via: 'direct' })
+})
+
+it('fails a call to our own tab as it would fail at a peer', async () => {
+  const { ada, adas } = await startGame()
+  const schema = { '~standard': { validate: () => ({ issues: ['never valid'] }) } }
+  const options = { to: adas.host, timeoutMs: SECOND }
+
+  const codes = await ada.run(() => {
+    const strict = adas.channel('strict', { schema })
+    const unheard = adas.channel('unheard')
+    const calls = [strict.send(1, options), strict.request(1, options), unheard.request(1, options)]
+    return Promise.all(calls.map(errorCode))
+  })
+
+  expect(codes).toEqual(['declined', 'declined', 'timeout'])
+})
+
+it('says so if a stream or a user id would reach only our own tab', async () => {
+  const { ada, adas } = await startGame()
+
+  const opening = ada.run(() => adas.channel('moves').open({ to: adas.self }))
+  await expect(opening).rejects.toThrow('but this tab')
+
+  const sending = ada.run(() => adas.channel('moves').send(1, { to: { userId: 'ada' } }))
+  await expect(sending).rejects.toThrow('but this tab')
+})
+
+it('steps down while it is disconnected, and returns if nobody else is left', async () => {
+  const { team, ada, bob, adas, bobs } = await startGame()
+  expect([adas.host.userId, bobs.host.userId]).toEqual(['ada', 'ada'])
+
+  const events: boolean[] = []
+  adas.on('host', ({ isSelf }) => events.push(isSelf))
+
+  ada.device.goOffline()
+  await team.until(() => adas.state === 'reconnecting' && bobs.host.isSelf)
+  expect(adas.host.isSelf).toBe(false)
+
+  await bob.run(() => bobs.close())
+  expect(bobs.host.isSelf).toBe(false)
+
+  ada.device.goOnline()
+  await team.until(() => adas.host.isSelf)
+  expect(events).toEqual([false, true])
+})
