@@ -96,7 +96,9 @@ export function findRecipient(owner: TransferOwner, to: To): Endpoint {
   try {
     return owner.endpointOf(to)
   } catch (cause) {
-    throw (cause as WaypostError).code === 'peer-unreachable' ? notConnectedError({ cause }) : cause
+    // A room's own error says more precisely why nobody is there.
+    const isVague = owner.room === '' && (cause as WaypostError).code === 'peer-unreachable'
+    throw isVague ? notConnectedError({ cause }) : cause
   }
 }
 
