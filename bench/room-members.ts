@@ -4,10 +4,10 @@
 
 import { randomBytes } from 'node:crypto'
 import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
-import { framesOf } from '../protocol/core/wire/batch.ts'
+import { splitFrames } from '../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../protocol/core/wire/frames.ts'
-import { offerOf } from '../test/support/passes.ts'
+import { createSubprotocols } from '../test/support/passes.ts'
 import type { Server } from './server.ts'
 import { openSocket, type Prepared, type Socket } from './socket.ts'
 
@@ -60,7 +60,7 @@ export class Member {
       metadata: new Uint8Array(),
     } as const
 
-    const protocols = (await offerOf(join)).join(', ')
+    const protocols = (await createSubprotocols(join)).join(', ')
     const socket = await openSocket(server.port, `/v1/rooms/${room}`, {
       'Sec-WebSocket-Protocol': protocols,
     })
@@ -69,7 +69,7 @@ export class Member {
     return new Promise((resolve, reject) => {
       socket.onClose = () => reject(new Error('the socket closed before the welcome arrived'))
       socket.onMessage = (message) => {
-        for (const frame of framesOf(message)) {
+        for (const frame of splitFrames(message)) {
           member.#onFrameReceived(frame, () => resolve(member))
         }
       }

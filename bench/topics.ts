@@ -11,7 +11,7 @@ import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/topics/message.ts'
-import { hash, offerOf } from '../test/support/passes.ts'
+import { hash, createSubprotocols } from '../test/support/passes.ts'
 import {
   type Benchmark,
   inTurns,
@@ -50,7 +50,7 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   } as const
 
   const socket = await openSocket(port, '/v1/topics/news', {
-    'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
+    'Sec-WebSocket-Protocol': (await createSubprotocols(join)).join(', '),
   })
 
   // Send keep-alive pings, because the relay would otherwise close this idle socket while the other

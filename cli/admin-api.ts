@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { outOfQuota } from '../client/core/doctor/request.ts'
 import { createToken } from '../client/create-token.ts'
 import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
-import { quotaProblemOfResponse } from '../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
@@ -208,7 +208,7 @@ async function readJson(response: Response): Promise<ResponseBody | undefined> {
   const quotaProblem =
     body?.error?.code === 'quota'
       ? body.error.message
-      : quotaProblemOfResponse(response.status, text)
+      : findQuotaProblemInResponse(response.status, text)
   if (quotaProblem !== undefined) {
     const { what, advice } = outOfQuota(quotaProblem)
     throw new CommandError(what, advice)

@@ -12,7 +12,7 @@ import {
   type Auth,
   allowsOfflineStart,
   answerTo,
-  askHandler,
+  callLoginHandler,
   checkAuth,
 } from './core/edge/login-handler.ts'
 import {
@@ -23,7 +23,7 @@ import {
 } from './core/edge/login-request.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
-import { identityNameOf } from './core/identity/identity-name.ts'
+import { toIdentityName } from './core/identity/identity-name.ts'
 
 /** Matches the result of `encodeURIComponent`, which turns a user id into an identity's name. */
 const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
@@ -50,7 +50,7 @@ export async function connectWithLogin(
 
   session.hasServerSecret = secret === undefined
   const { userId } = session
-  const name = await identityNameOf(userId)
+  const name = await toIdentityName(userId)
 
   // A device that does not have the identity yet derives it from a secret. That comes from the
   // server, unless the page passes its own.
@@ -134,7 +134,7 @@ function conflictError({ hasServerSecret }: LoginSession): WaypostError {
 export async function endAllLogins(auth: Auth): Promise<void> {
   checkAuth(auth)
 
-  const answer = await askHandler(auth, { action: 'sign-out-everywhere' })
+  const answer = await callLoginHandler(auth, { action: 'sign-out-everywhere' })
   if (answer !== 'done') {
     throw signedOutError()
   }

@@ -18,7 +18,7 @@ import type {
   ListedDocument,
   MailHistory,
   MailHistoryOptions,
-  Member,
+  DocumentMember,
   SharedDocument,
 } from './documents/index.ts'
 import { connect, identities } from './index.ts'
@@ -168,7 +168,7 @@ const loadDocuments = () => loadCode(() => import('./documents/index.ts'))
 
 /** The status and members of a document, which `useDocument` returns beside it. */
 export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
-  readonly members: Member[]
+  readonly members: DocumentMember[]
 }
 
 type JoinedRoom = Pick<Room, 'name' | 'state'>

@@ -2,4 +2,4 @@
 // it out: it loads whenever a client has a login, a token or a persistent identity, or meets a
 // user.
 
-export { usersOf as open } from './users/index.ts'
+export { getUsers as open } from './users/index.ts'

@@ -13,7 +13,7 @@ import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
-import { usersOf } from '../users/index.ts'
+import { getUsers } from '../users/index.ts'
 import type { MemberList } from './api.ts'
 
 /** The members, and those of them who vote. */
@@ -85,7 +85,7 @@ function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds
       return { id: member, previousIds: [] }
     }
 
-    const { id, previousIds } = await usersOf(waypost).find(member.userId)
+    const { id, previousIds } = await getUsers(waypost).find(member.userId)
     return { id, previousIds }
   }
 
@@ -123,7 +123,7 @@ export async function resolveMembership(
   )
   const findLastDevice = async (peer: string) => {
     // Only an edge with user accounts knows the devices of a member.
-    const deviceId = edge.checksAccess ? await usersOf(waypost).lastDeviceOf(peer) : undefined
+    const deviceId = edge.checksAccess ? await getUsers(waypost).lastDeviceOf(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
   }
   const toSortedIds = async (list: MemberList) => {
@@ -168,7 +168,7 @@ export async function isThisDevice({ waypost, self }: FeatureHost, name: string)
     return true
   }
 
-  const deviceId = await usersOf(waypost).deviceId()
+  const deviceId = await getUsers(waypost).deviceId()
   return name === toDeviceName(deviceId)
 }
 

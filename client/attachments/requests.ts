@@ -21,7 +21,7 @@ import {
   refusalError,
   responseError,
 } from '../core/index.ts'
-import { edgeErrorOf, getEdges } from '../core/internals.ts'
+import { parseEdgeError, getEdges } from '../core/internals.ts'
 
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000
@@ -146,7 +146,7 @@ function requestPath({ address, chunk, query }: AttachmentRequest): string {
 
 function parseRefusal(host: FeatureHost, { status, body }: Answer) {
   const text = new TextDecoder().decode(body)
-  const { code, message = '', retryAfterMs } = edgeErrorOf(parseJsonFields(text))
+  const { code, message = '', retryAfterMs } = parseEdgeError(parseJsonFields(text))
 
   // The edge's message for these two already tells the user what to do.
   const hasOwnAdvice = code === 'not-found' || (code === 'quota' && status === 409)

@@ -17,7 +17,7 @@ import {
   within,
   withLock,
 } from '../core/index.ts'
-import { type DhtCalls, dhtOf } from '../dht/index.ts'
+import { type DhtCalls, getLazyDht } from '../dht/index.ts'
 import { readVector } from './calls.ts'
 import type { Peers } from './peers.ts'
 
@@ -73,7 +73,7 @@ export class Checkpoints {
   constructor(host: FeatureHost, peers: Peers) {
     this.#host = host
     this.#peers = peers
-    this.#dht = dhtOf(host.waypost)
+    this.#dht = getLazyDht(host.waypost)
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') {

@@ -22,7 +22,7 @@ import {
   openStream,
   type WaypostStream,
 } from '../core/index.ts'
-import { contactOf, getLinks } from '../core/internals.ts'
+import { toContact, getLinks } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { FRAME_BYTES_MAX, readFrames, writeFrame } from './stream-frames.ts'
 import { TaskTracer } from './task-spans.ts'
@@ -301,7 +301,7 @@ export class Peers {
       return
     }
 
-    const info = { ...contactOf(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
+    const info = { ...toContact(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
     this.#peers.set(connectionId, {
       endpoint,
       info,

@@ -40,7 +40,7 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import { addressOf, belongsTo, type Endpoint } from './base/types.ts'
+import { parseRecipient, belongsTo, type Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
@@ -78,7 +78,7 @@ const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('ma
 const clients = new WeakMap<object, WaypostClient>()
 
 /** Returns the client behind an object that `connect()` or `join()` returned. */
-export function clientOf(waypost: object): WaypostClient {
+export function getClient(waypost: object): WaypostClient {
   const client = clients.get(waypost)
   if (client === undefined) {
     throw new TypeError('expected a client returned by `await connect()`')
@@ -522,7 +522,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
    * when `to` is invalid or the client is closed.
    */
   linkTo(to: To, what?: string): PeerLink | undefined {
-    const { id = this.#findPeerOfUser(to), connectionId = '' } = addressOf(to)
+    const { id = this.#findPeerOfUser(to), connectionId = '' } = parseRecipient(to)
     if (id === undefined) {
       return undefined
     }
@@ -543,7 +543,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
   }
 
   #throwUnreachable(to: To, hint?: string): never {
-    const { id, userId } = addressOf(to)
+    const { id, userId } = parseRecipient(to)
     const problem = `the peer ${id ?? userId} is in no room with this client`
     throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
   }

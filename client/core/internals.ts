@@ -25,7 +25,7 @@ export type {
 export { missingFeatureError } from './base/missing-feature.ts'
 
 // Reports to the edge, which work without a host.
-export { type ReportSource, reportSource } from './host/report-source.ts'
+export { type ReportSource, createReportSource } from './host/report-source.ts'
 export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
@@ -41,7 +41,7 @@ export { awaitCode } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
 export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
-export type { Changes, Entry, Processes } from './identity/storage.ts'
+export type { Changes, StorageEntry, Processes } from './identity/storage.ts'
 export { isServer, lockLostError, openTabChannel, subtleFor } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
@@ -53,12 +53,12 @@ export { watchNetwork } from './base/page-events.ts'
 export { Channels } from './channels/channels.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { addressOf, belongsTo, contactOf } from './base/types.ts'
+export { parseRecipient, belongsTo, toContact } from './base/types.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
-export { edgeErrorOf, edgeUrl, readEdgeError } from './edge/edge-info.ts'
+export { parseEdgeError, edgeUrl, readEdgeError } from './edge/edge-info.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

@@ -8,7 +8,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
-import { expiryOf, type Key, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
+import { recordExpiryMs, type Key, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { Published } from './api.ts'
 import type { DhtHost, DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
@@ -103,7 +103,7 @@ export class Names {
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
         this.#sequences.newest(record, this.#host.edge.clock.dateMs())
-        return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
+        return { sequence, expiresAt: Math.min(stored, recordExpiryMs(record)), record }
       }
 
       // Another device has published a newer version, so we continue from its sequence number.
@@ -152,7 +152,7 @@ export class Names {
     await this.#sequences.remember('seen', key, record.sequence)
 
     const value = readSigned(record.bytes)?.value as Uint8Array
-    const expiresAt = record === found.record ? found.expiresAtMs : expiryOf(record)
+    const expiresAt = record === found.record ? found.expiresAtMs : recordExpiryMs(record)
     return { value, sequence: record.sequence, expiresAt }
   }
 
@@ -168,7 +168,7 @@ export class Names {
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
     const last =
       kind === 'name' ? this.#sequences.last(key, this.#host.edge.clock.dateMs()) : undefined
-    const known = last && { record: last, expiresAtMs: expiryOf(last) }
+    const known = last && { record: last, expiresAtMs: recordExpiryMs(last) }
 
     const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
     if (found === undefined) {

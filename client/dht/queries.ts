@@ -15,7 +15,7 @@ import {
   type DhtDrop,
   type DhtRefusal,
   type DhtRequest,
-  expiryOf,
+  recordExpiryMs,
   type Key,
   type StoredRecord,
   type Verified,
@@ -194,7 +194,7 @@ export class DhtQueries {
         failure = this.#dropInvalid('wrong-key')
       } else {
         const id = peerIdText(peer)
-        const expiresAt = Math.min(expiresAtMs, expiryOf(head))
+        const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
         found.set(id, { peer: id, region: head.region, expiresAt })
       }
     }
@@ -352,5 +352,5 @@ function recordExpiresAtMs(record: StoredRecord): number {
     return Number.POSITIVE_INFINITY
   }
 
-  return expiryOf(record)
+  return recordExpiryMs(record)
 }

@@ -12,7 +12,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import { expiryOf, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
+import { recordExpiryMs, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
 import { withLock } from '../core/index.ts'
 
@@ -71,7 +71,7 @@ export class SequenceStore {
   /** Returns the last record seen under this key, unless it has expired. */
   last(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
     const known = this.#recentRecords.get(toBase64url(key))
-    return known !== undefined && expiryOf(known) > nowMs ? known : undefined
+    return known !== undefined && recordExpiryMs(known) > nowMs ? known : undefined
   }
 
   /** Returns the newer of this record and the last one seen under its key. */

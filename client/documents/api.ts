@@ -193,14 +193,14 @@ export interface DocumentEvents extends PresenceEvents<Partial<DeclaredPresence>
   /** `role`, `saved` or `error` changed. */
   status(document: SharedDocument): void
   /** The list of members changed. */
-  members(members: Member[]): void
+  members(members: DocumentMember[]): void
 }
 
 /** What a member may do: read the document, also edit it, or also manage its members. */
 export type Role = 'read' | 'write' | 'admin'
 
 /** A member of a shared document. */
-export interface Member {
+export interface DocumentMember {
   readonly id: string
   /**
    * The member's user, according to the edge's user directory. It is undefined without logins, and
@@ -221,7 +221,7 @@ export interface DocumentMembers {
    * @example
    * for (const { userId, role } of notes.members.list()) console.log(userId, role)
    */
-  list(): Member[]
+  list(): DocumentMember[]
   /**
    * Makes a user a member, or changes the role of a member. The document appears in the user's
    * `listDocuments()` on all of their devices, even if they are offline now. Only admins can do

@@ -25,7 +25,7 @@ import {
   type WaitingEdit,
 } from '../../protocol/documents/waiting-edit.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
-import type { Entry } from '../core/internals.ts'
+import type { StorageEntry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
 import { FOLDERS } from './storage-keys.ts'
@@ -434,7 +434,7 @@ export class DeviceLog {
     }
   }
 
-  #restorePending([key, update]: Entry): void {
+  #restorePending([key, update]: StorageEntry): void {
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) {
       this.#bufferChange(key, undefined)

@@ -34,7 +34,7 @@ export type {
   ListedDocument,
   ListListener,
   ListOptions,
-  Member,
+  DocumentMember,
   Role,
   SharedDocument,
   SharedFields,

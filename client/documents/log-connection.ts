@@ -8,7 +8,7 @@ import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { blobOf, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   documentFrame,
@@ -178,7 +178,7 @@ export class LogConnection {
 
   /** Downloads the blob of a large edit or a checkpoint. The caller must check the hash. */
   async download(seq: number, entry: LogEntry): Promise<Uint8Array> {
-    const { length } = blobOf(entry)
+    const { length } = readBlobName(entry)
     const kind = entry.kind === 'checkpoint' ? 'downloadCheckpoint' : 'download'
     const parts: Uint8Array[] = []
 

@@ -10,12 +10,12 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
   blobBody,
-  blobOf,
+  readBlobName,
   isEdit,
   LOG_START,
   type LogEntry,
   type LogPosition,
-  positionOf,
+  readLogPosition,
 } from '../../protocol/documents/entry.ts'
 import type { LogPage, RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -233,7 +233,7 @@ export class LogContent {
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
     const { rows, pending, isOpaque } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
-    const { seq, digest } = positionOf(entry)
+    const { seq, digest } = readLogPosition(entry)
     const endsInOurLog = rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
     if (!page.isRestart && !endsInOurLog) {
       throw new SyncFailure('unverified')
@@ -308,7 +308,7 @@ export class LogContent {
 
   async #download(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
     const blob = await connection.download(seq, entry)
-    if (!equalBytes(await this.#hash.sha256(blob), blobOf(entry).hash)) {
+    if (!equalBytes(await this.#hash.sha256(blob), readBlobName(entry).hash)) {
       throw new SyncFailure()
     }
 

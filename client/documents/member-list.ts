@@ -14,7 +14,7 @@ import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '../core/index.ts'
 import { getExtensions } from '../core/internals.ts'
-import type { DocumentMembers, Member, Role } from './api.ts'
+import type { DocumentMembers, DocumentMember, Role } from './api.ts'
 import { formatUrl, parseId, parseUrl } from './document-url.ts'
 import type { PublishedIdentity } from './membership.ts'
 import type { Replica } from './replica.ts'
@@ -81,7 +81,7 @@ export class MemberList implements DocumentMembers {
     return this.#document.within('remove', (limits) => this.#remove(who, limits), options)
   }
 
-  list(): Member[] {
+  list(): DocumentMember[] {
     const { roster, hasPassword, room } = this.#replica.membership
 
     // A removed member cannot read the entry that removed it, so its list is out of date.

@@ -11,7 +11,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
 import {
-  contactOf,
+  toContact,
   getConnectivity,
   getExtensions,
   getRooms,
@@ -151,7 +151,7 @@ export class PeerLinks {
   #describe({ id, connectionId }: Endpoint): Contact {
     const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
     return member?.id === id
-      ? contactOf(member)
+      ? toContact(member)
       : { id, userId: getExtensions(this.#host).userOfKey?.(id) }
   }
 

@@ -12,7 +12,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
-import { usersOf } from '../users/index.ts'
+import { getUsers } from '../users/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { type CatalogueContents, LOCAL_COPY_ONLY, readCatalogue } from './catalogue.ts'
 import { deriveMemberKeys, urlAccess } from './document-access.ts'
@@ -245,7 +245,7 @@ export async function inheritedAccess(
   if (!hasSyncedNames) {
     // Deriving the id without the inherited names would show the user an empty document in place of
     // the real one. A note in the user directory says that a replacement has moved documents.
-    const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
+    const isExpected = (await getUsers(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (isExpected && !isInherited)) {
       throw notSyncedError(sync?.error)
     }

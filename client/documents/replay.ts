@@ -6,7 +6,7 @@ import { applyUpdates, decodeUpdate, mergeLog, tryUpdates, withoutHarmful } from
 
 export { restoringUpdate } from './restore.ts'
 
-export function docOf(log: readonly Uint8Array[]): Y.Doc {
+export function replayIntoDoc(log: readonly Uint8Array[]): Y.Doc {
   const updates = log.filter(isWellFormed)
   const doc = new Y.Doc()
   if (tryUpdates(doc, updates)) {
@@ -18,7 +18,7 @@ export function docOf(log: readonly Uint8Array[]): Y.Doc {
   return intact
 }
 
-export function checkpointOf(log: readonly Uint8Array[]): Uint8Array | undefined {
+export function buildCheckpoint(log: readonly Uint8Array[]): Uint8Array | undefined {
   const updates = log.filter(isWellFormed)
   return mergeLog(updates) ?? mergeLog(withoutHarmful(updates))
 }

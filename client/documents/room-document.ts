@@ -17,7 +17,7 @@ import {
   type RoomKeyRequest,
 } from '../../protocol/documents/room-key.ts'
 import { responseError } from '../core/index.ts'
-import { edgeErrorOf } from '../core/internals.ts'
+import { parseEdgeError } from '../core/internals.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import { sharedAccess } from './document-access.ts'
 import type { OpenDocuments } from './open-documents.ts'
@@ -109,7 +109,7 @@ async function fetchKey(
   const response = await edge.fetch(path, { method: 'POST', room, body: JSON.stringify(request) })
   const text = await response.text().catch(() => '') // A truncated body is reported below.
 
-  const { code } = edgeErrorOf(parseJson(text))
+  const { code } = parseEdgeError(parseJson(text))
   if (code === 'deleted') {
     throw problemError(code)
   }

@@ -18,7 +18,7 @@ import {
   shareContext,
   shareKey,
 } from '../../protocol/documents/shares.ts'
-import { request, sealingKeysOf, type UserKeys } from '../users/index.ts'
+import { request, deriveUserSealingKeys, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { SocketListener } from './sync-types.ts'
 
@@ -108,7 +108,7 @@ export class ShareInbox {
       return stored
     }
 
-    const keys = lazy(() => sealingKeysOf(this.#host))
+    const keys = lazy(() => deriveUserSealingKeys(this.#host))
     const shares: ReceivedShare[] = []
 
     for (const { document, sender, atMs, sealed } of received) {

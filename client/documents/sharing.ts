@@ -5,7 +5,7 @@
 // document that lists all of the user's other documents.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { fetchKeys, usersOf } from '../users/index.ts'
+import { fetchKeys, getUsers } from '../users/index.ts'
 import { listedName } from './catalogue.ts'
 import type { Sharing } from './member-list.ts'
 import type { OpenDocuments } from './open-documents.ts'
@@ -22,7 +22,7 @@ export function createSharing(
   ownName?: string,
 ): Sharing {
   const { host, edge } = documents
-  const users = usersOf(host.waypost)
+  const users = getUsers(host.waypost)
   return {
     userIdOf: (id) => users.userIdOf(id),
     find: (userId) => users.find(userId, { isFresh: true }),

@@ -17,7 +17,7 @@ import {
   within,
 } from '../core/index.ts'
 import { REAL_TIME } from '../core/internals.ts'
-import type { DocumentVersion, Member, Role, SharedDocument } from './api.ts'
+import type { DocumentVersion, DocumentMember, Role, SharedDocument } from './api.ts'
 import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
@@ -39,7 +39,7 @@ const CLOSE_STORAGE_MS = 9_000
  */
 const WITHDRAW_WAIT_MS = 5_000
 
-type SyncedDocumentEvents = { status(): void; members(members: Member[]): void }
+type SyncedDocumentEvents = { status(): void; members(members: DocumentMember[]): void }
 
 export class SyncedDocument {
   readonly id: string

@@ -16,7 +16,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import { type Endpoint, setAlarm, type Via } from '../core/index.ts'
-import { addressOf, getAccount, type RoutedMessage } from '../core/internals.ts'
+import { parseRecipient, getAccount, type RoutedMessage } from '../core/internals.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
 import { findUser } from './find-user.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
@@ -73,7 +73,7 @@ export class Calls {
   }
 
   async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
-    const { id, userId } = addressOf(routed.to)
+    const { id, userId } = parseRecipient(routed.to)
     if (userId === SERVER_USER_ID) {
       throw new WaypostError('not-allowed', "the application's server receives no mail", {
         hint: 'Call your server over HTTP instead.',
@@ -228,7 +228,7 @@ export class Calls {
     const keepForNextLogin =
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
 
-    const { id: peer, userId } = addressOf(routed.to)
+    const { id: peer, userId } = parseRecipient(routed.to)
     const recipient =
       peer === undefined
         ? await findUser(this.#context, userId as string, signal, deadlineMs)
@@ -271,7 +271,7 @@ export class Calls {
     const { port, links } = this.#context
     const { message } = call
     const tab = port.endpointOf(to)
-    const isForTab = tab !== undefined && tab.connectionId === addressOf(to).connectionId
+    const isForTab = tab !== undefined && tab.connectionId === parseRecipient(to).connectionId
 
     // Greeting the peer tells us whether it has a device, and so uses mail.
     if (!isForTab && message.to !== undefined) {

@@ -5,7 +5,7 @@
 
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
+import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -15,7 +15,7 @@ import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   accessMac,
-  dayOf,
+  utcDayNumber,
   envelopeHash,
   mailResource,
   PREKEY_PROOF_CONTENT,
@@ -260,7 +260,7 @@ export class MailboxAccess {
   ) {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
-    const audience = await audienceOf(hash, api.origin, this.#network)
+    const audience = await hashAudience(hash, api.origin, this.#network)
     const resource = await mailResource(hash, audience, owner)
     const binding = await proofOfWorkBinding(hash, resource, digest)
 
@@ -278,7 +278,7 @@ export class MailboxAccess {
     const owner = parsePeerId(splitAddress(mailbox).peer)
 
     if (accessKey !== undefined) {
-      const day = dayOf(this.#state.dateMs())
+      const day = utcDayNumber(this.#state.dateMs())
       return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
 

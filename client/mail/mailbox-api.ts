@@ -31,7 +31,7 @@ import {
 } from '../../protocol/mail/mailbox/devices.ts'
 import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
 import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
-import { edgeErrorOf } from '../core/internals.ts'
+import { parseEdgeError } from '../core/internals.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger
@@ -160,7 +160,7 @@ export class MailboxApi {
       this.#firstDevices.delete(splitAddress(mailbox).peer)
     }
 
-    return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
+    return { kind: 'refused', reason, retryAfterMs: parseEdgeError(answer?.body).retryAfterMs }
   }
 
   /**
@@ -187,7 +187,7 @@ export class MailboxApi {
       }
     }
 
-    const { code, retryAfterMs } = edgeErrorOf(answer?.body)
+    const { code, retryAfterMs } = parseEdgeError(answer?.body)
     const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'
     return { kind: 'refused', reason, retryAfterMs }
   }
@@ -232,7 +232,7 @@ export class MailboxApi {
       const { messages, cursor, more } = answer?.body ?? {}
       if (!Array.isArray(messages)) {
         // A mailbox that does not exist has nothing that we could have missed.
-        return edgeErrorOf(answer?.body).code === 'no-such-mailbox'
+        return parseEdgeError(answer?.body).code === 'no-such-mailbox'
       }
 
       for (const message of messages.filter((entry) => entry?.priority === priority)) {
@@ -284,7 +284,7 @@ export class MailboxApi {
       throw new Error(`${failure} did not answer`)
     }
 
-    const reason = edgeErrorOf(answer.body).message ?? 'no reason given'
+    const reason = parseEdgeError(answer.body).message ?? 'no reason given'
     if (answer.status >= 300) {
       throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
     }
@@ -313,7 +313,7 @@ export class MailboxApi {
 
       // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
-      const { code, message } = edgeErrorOf(body)
+      const { code, message } = parseEdgeError(body)
       if (isDenial(code) || code?.endsWith('-denied')) {
         this.#denied(refusalError('not-allowed', String(message)))
       }
@@ -356,7 +356,7 @@ function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {
     return 'unreachable'
   }
 
-  const { code } = edgeErrorOf(answer?.body)
+  const { code } = parseEdgeError(answer?.body)
   if (code === 'devices-changed') {
     return code
   }

@@ -12,7 +12,7 @@ import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { NO_PREKEYS } from '../../protocol/mail/crypto/prekeys.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { fetchKeys, sealingSeedOf } from '../users/index.ts'
+import { fetchKeys, deriveSealingSeed } from '../users/index.ts'
 
 /** Resolves to a bundle with the peer's verified sealing key. */
 export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bundle> {
@@ -33,7 +33,7 @@ export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bund
  * or prekeys.
  */
 export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array) {
-  const seed = await sealingSeedOf(host)
+  const seed = await deriveSealingSeed(host)
   const signed = [{ seed, madeHour: 0, endHour: Infinity, eraseHour: Infinity }]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
 

@@ -4,7 +4,7 @@ import { lazy } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
 import { extendCore, getEdges } from '../core/internals.ts'
-import { usersOf } from '../users/index.ts'
+import { getUsers } from '../users/index.ts'
 import { installRouter } from './channel-router.ts'
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
@@ -22,7 +22,7 @@ export function open(waypost: Waypost): void {
   const router = installRouter(host, () => ready())
 
   const start = lazy(async () => {
-    const users = usersOf(waypost)
+    const users = getUsers(waypost)
 
     // A device that the edge refuses to enrol must not open a mailbox.
     const [{ Mail }] = await Promise.all([loadMail(), users.ready])

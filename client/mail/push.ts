@@ -14,7 +14,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getEdges, hasFeature, missingFeatureError, readEdgeError } from '../core/internals.ts'
-import { usersOf } from '../users/index.ts'
+import { getUsers } from '../users/index.ts'
 import { rememberSubscription } from './push-subscription.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
@@ -116,7 +116,7 @@ async function locateMailbox(waypost: Waypost, caller: string) {
     throw missingFeatureError(caller, 'mail')
   }
 
-  const device = await usersOf(waypost).deviceCredentials()
+  const device = await getUsers(waypost).deviceCredentials()
   return {
     edges: getEdges(host).configured,
     path: `v1/mailboxes/${host.self.id}/push?device=${device.id}`,

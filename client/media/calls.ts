@@ -7,7 +7,7 @@ import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
-import { addressOf, belongsTo, getRooms, watchNetwork } from '../core/internals.ts'
+import { parseRecipient, belongsTo, getRooms, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**
@@ -243,6 +243,6 @@ function isRecent({ atMs }: EarlySignal): boolean {
 
 /** A recipient without a connection id stands for all endpoints of that peer or user. */
 function matchesRecipient(endpoint: Endpoint, to: To): boolean {
-  const { connectionId = endpoint.connectionId } = addressOf(to)
+  const { connectionId = endpoint.connectionId } = parseRecipient(to)
   return connectionId === endpoint.connectionId && belongsTo(endpoint, to)
 }

@@ -24,7 +24,7 @@ import {
   ROUND_TRIP_HEALTHY_MS,
 } from '../../protocol/monitoring/limits.ts'
 import { loadCode, type Waypost } from '../core/index.ts'
-import { type ReportSource, type RoomLink, reportSource } from '../core/internals.ts'
+import { type ReportSource, type RoomLink, createReportSource } from '../core/internals.ts'
 import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /**
@@ -150,7 +150,7 @@ const START_WHEN_ALONE_MS = 5_000
 const FIRST_REPORT_MS_MAX = 60_000
 
 export function startReports(waypost: Waypost): void {
-  const source = reportSource(waypost, 'network')
+  const source = createReportSource(waypost, 'network')
   const reports = new Reports(source)
   let timer: ReturnType<typeof setTimeout> | undefined
   const setTimer = (ms: number, next: () => void) => {

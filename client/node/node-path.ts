@@ -4,7 +4,7 @@
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
-import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/types.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
@@ -288,7 +288,7 @@ export class NodePath implements DirectPath {
    */
   #ends(): Record<keyof Ends, Uint8Array | undefined> {
     if (this.transport === 'webrtc') {
-      return { ours: fingerprintOf(this.#ownSdp), theirs: fingerprintOf(this.#peerSdp) }
+      return { ours: parseFingerprint(this.#ownSdp), theirs: parseFingerprint(this.#peerSdp) }
     }
 
     const { own, peer } = this.#tcp ?? {}

@@ -4,7 +4,7 @@ import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import type { Waypost } from '../core/index.ts'
 import { leaseClockMs } from '../core/internals.ts'
-import { dhtOf } from '../dht/index.ts'
+import { getLazyDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { mayDial } from './local-addresses.ts'
@@ -45,7 +45,7 @@ export function dnsSource(domain: string): PeerSource {
  * addresses in a signed record.
  */
 export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
-  const dht = dhtOf(waypost)
+  const dht = getLazyDht(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }
 

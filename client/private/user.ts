@@ -12,7 +12,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   accessMac,
-  dayOf,
+  utcDayNumber,
   envelopeHash,
   toEnvelopeId,
 } from '../../protocol/mail/crypto/put-proof.ts'
@@ -262,7 +262,7 @@ export class RunningUser {
 
     // For a mailbox, the envelope needs a proof that we know the recipient's access key.
     const digest = await envelopeHash(suite.hash, envelope)
-    const day = dayOf(sentAtMs)
+    const day = utcDayNumber(sentAtMs)
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
     load.item.mailed.push(await storedId(suite.hash, to.mailbox, toEnvelopeId(digest)))
 

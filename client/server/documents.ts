@@ -8,7 +8,7 @@ import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { JOB_BYTES_MAX, type JobInput, LOG_BYTES_MAX } from '../../protocol/server/jobs.ts'
-import { checkpointOf, docOf, restoringUpdate } from '../documents/replay.ts'
+import { buildCheckpoint, replayIntoDoc, restoringUpdate } from '../documents/replay.ts'
 import type { Transport } from './transport.ts'
 
 /** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
@@ -20,7 +20,7 @@ export async function read(
   transport: Transport,
   version: JobInput<'readDocument'>,
 ): Promise<Y.Doc> {
-  return docOf(await readAndCompact(transport, version))
+  return replayIntoDoc(await readAndCompact(transport, version))
 }
 
 export async function edit<Result>(
@@ -29,7 +29,7 @@ export async function edit<Result>(
   change: (doc: Y.Doc) => Result,
 ): Promise<Awaited<Result>> {
   const log = await readAndCompact(transport, { room })
-  const doc = docOf(log)
+  const doc = replayIntoDoc(log)
   const updates: Uint8Array[] = []
   doc.on('update', (update) => updates.push(update))
 
@@ -83,7 +83,7 @@ async function readAndCompact(
   version: JobInput<'readDocument'>,
 ): Promise<readonly Uint8Array[]> {
   const { updates, checkpointRequest: request } = await transport.run('readDocument', version)
-  const update = request && checkpointOf(updates)
+  const update = request && buildCheckpoint(updates)
   if (request === undefined || update === undefined) {
     return updates
   }

@@ -16,7 +16,7 @@ import {
   type JobInput,
   type JobName,
   type JobResult,
-  resultOf,
+  decodeJobResult,
 } from '../../protocol/server/jobs.ts'
 
 /** The options of `createBackend`. */
@@ -78,7 +78,7 @@ export class Transport {
   async run<Name extends JobName>(name: Name, input: JobInput<Name>): Promise<JobResult<Name>> {
     const job = encodeJob({ name, input })
     const response = await this.#post('jobs', 'application/octet-stream', job)
-    return resultOf<Name>(new Uint8Array(await response.arrayBuffer()))
+    return decodeJobResult<Name>(new Uint8Array(await response.arrayBuffer()))
   }
 
   async #post(route: string, type: string, body: BodyInit): Promise<Response> {

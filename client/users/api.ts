@@ -9,7 +9,7 @@ import { newestRecord, type Pin } from '../../protocol/users/pins.ts'
 import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '../core/index.ts'
 import { getAccount } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
-import { type DeviceReplacement, usersOf } from './index.ts'
+import { type DeviceReplacement, getUsers } from './index.ts'
 import { request } from './requests.ts'
 
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
@@ -80,7 +80,7 @@ interface ListedDevice extends Pick<Device, 'id' | 'name'> {
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
-  const pin = await usersOf(waypost).findPin(userId)
+  const pin = await getUsers(waypost).findPin(userId)
   const { id } = newestRecord(pin)
   const user = { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
 
@@ -138,7 +138,7 @@ async function approve(
     throw new RangeError("a device always trusts its own user's key")
   }
 
-  const users = usersOf(waypost)
+  const users = getUsers(waypost)
   const pin = await users.findPin(userId)
 
   const withoutSpaces = (number: string) => number.replace(/\s/g, '')
@@ -166,7 +166,7 @@ async function approve(
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
   const { edge } = requirePersistentHost(waypost, 'listDevices')
   const { devices } = await request<{ devices: ListedDevice[] }>(edge, 'v1/devices')
-  const current = await usersOf(waypost).deviceId()
+  const current = await getUsers(waypost).deviceId()
 
   return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
     ...device,
@@ -193,7 +193,7 @@ export function onDeviceReplaced(
   listener: (replacement: DeviceReplacement) => void,
 ): () => void {
   requirePersistentHost(waypost, 'onDeviceReplaced')
-  return usersOf(waypost).events.add('deviceReplaced', listener)
+  return getUsers(waypost).events.add('deviceReplaced', listener)
 }
 
 /**
@@ -217,7 +217,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
   parsePeerId(deviceId) // Throws if the id is malformed.
   await login?.requireRevocable('removing a device')
 
-  const users = usersOf(waypost)
+  const users = getUsers(waypost)
   const wasListed = await users.removeDevice(deviceId)
 
   if (deviceId === (await users.deviceId())) {

@@ -26,7 +26,7 @@ const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
  * Returns the client's view of the user directory. It also exists for ephemeral identities and on
  * open edges, where it finds nobody.
  */
-export function usersOf(waypost: Waypost): Users {
+export function getUsers(waypost: Waypost): Users {
   return usersOfHost(getFeatureHost(waypost, 'users'))
 }
 
@@ -36,8 +36,8 @@ export { request } from './requests.ts'
 export {
   fetchKeys,
   SEALING_SEED_USE,
-  sealingKeysOf,
-  sealingSeedOf,
+  deriveUserSealingKeys,
+  deriveSealingSeed,
   signSealingKey,
   type UserKeys,
 } from './sealing-key.ts'

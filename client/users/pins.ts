@@ -12,7 +12,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
-import { addressOf, getAccount, openTabChannel } from '../core/internals.ts'
+import { parseRecipient, getAccount, openTabChannel } from '../core/internals.ts'
 
 const FOLDER = 'pins/'
 
@@ -79,7 +79,7 @@ export class Pins {
 
   /** Returns the error with which sending to this user or key must fail, if it must. */
   refusalOf(to: To): WaypostError | undefined {
-    const { id, userId = '' } = addressOf(to)
+    const { id, userId = '' } = parseRecipient(to)
     const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)
     return pin?.change === undefined ? undefined : keyChangedError(pin.userId)
   }

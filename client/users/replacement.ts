@@ -17,7 +17,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getAccount, getReplacement } from '../core/internals.ts'
-import { type DocumentMover, request, usersOf } from './index.ts'
+import { type DocumentMover, request, getUsers } from './index.ts'
 
 /** The options of `replaceIdentity()`. */
 export interface ReplaceOptions {
@@ -71,7 +71,7 @@ export async function runReplacement(
 
   // A thief may have kept this device from enrolling, by using up the user's storage budget.
   // Beginning the replacement has refilled the part for recovery, so we try again.
-  const users = usersOf(waypost)
+  const users = getUsers(waypost)
   if (account.hasToken) {
     await users.requireEnrolment()
   }

@@ -26,20 +26,20 @@ export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 /** The label with which an identity derives the seed of its sealing key from its secret. */
 export const SEALING_SEED_USE = 'sealing'
 
-export function sealingSeedOf({ waypost }: FeatureHost, identity?: Identity) {
+export function deriveSealingSeed({ waypost }: FeatureHost, identity?: Identity) {
   const host = getFeatureHost(waypost, 'users')
   const self = identity ? getReplacement(host).selfAs(identity) : host.self
 
   return self.secret(SEALING_SEED_USE)
 }
 
-export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
-  return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
+export async function deriveUserSealingKeys(host: FeatureHost, identity?: Identity) {
+  return host.suite.kem.keyPair(await deriveSealingSeed(host, identity))
 }
 
 /** Resolves to what the client's identity publishes, in base64url. */
 export async function publishedKeys(host: FeatureHost): Promise<string> {
-  const { publicKey } = await sealingKeysOf(host)
+  const { publicKey } = await deriveUserSealingKeys(host)
   return signSealingKey(host.self.key, publicKey)
 }
 

@@ -3,7 +3,7 @@
 import type { ObservedNat, TurnResult, UdpProbes } from '../../client/core/doctor/examination.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
-import { natOf } from '../../protocol/core/webrtc/paths/nat.ts'
+import { inferNatType } from '../../protocol/core/webrtc/paths/nat.ts'
 
 const ECHO_TIMEOUT_MS = 10_000
 
@@ -24,7 +24,7 @@ async function observeNat(servers: readonly IceServer[]): Promise<ObservedNat | 
   }
 
   const reflexive = gathered.candidates.find(({ type }) => type === 'srflx')
-  return { type: natOf(gathered), publicAddress: reflexive?.address }
+  return { type: inferNatType(gathered), publicAddress: reflexive?.address }
 }
 
 /** Connects this page to itself through TURN, and measures the time until a message is echoed. */

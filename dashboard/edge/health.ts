@@ -1,6 +1,6 @@
 // Polls /health while the page is visible, to show whether the edge is up.
 
-import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../../protocol/core/edge/budget/quota.ts'
 import { Store } from '../ui/store.ts'
 
 /**
@@ -63,7 +63,7 @@ async function readHealth(): Promise<Health> {
       signal: AbortSignal.timeout(TIMEOUT_MS),
     })
     const body = await response.text()
-    const limit = quotaProblemOfResponse(response.status, body)
+    const limit = findQuotaProblemInResponse(response.status, body)
     if (limit !== undefined) {
       return { kind: 'quota', reason: limit }
     }

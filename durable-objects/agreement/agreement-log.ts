@@ -27,7 +27,7 @@ import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -167,7 +167,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
     const handled = this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message)))
     return handled.catch((error) => {
-      if (quotaProblemOf(error) === undefined) {
+      if (findQuotaProblem(error) === undefined) {
         throw error
       }
 

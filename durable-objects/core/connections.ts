@@ -10,9 +10,9 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
-import type { Members } from '../../protocol/core/room/server/host-interface.ts'
+import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
-  type Member,
+  type ConnectedMember,
   packMember,
   RECORD_VERSION,
   unpackMember,
@@ -20,13 +20,13 @@ import {
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import { slotOf } from '../../protocol/core/wire/member-address.ts'
+import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
 import type { SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 
 export interface Connection {
-  readonly member: Member
+  readonly member: ConnectedMember
   socket: WebSocket
   /**
    * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the
@@ -48,13 +48,13 @@ export interface Connection {
   record: Uint8Array | undefined
 }
 
-export class Connections implements Members {
+export class Connections implements MemberDirectory {
   readonly sockets: LeasedSockets<Connection>
   readonly #ctx: DurableObjectState
   readonly #bySlot = new Map<number, Connection>()
-  readonly #notes = new WeakMap<Member, string>()
+  readonly #notes = new WeakMap<ConnectedMember, string>()
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
-  readonly #lastSockets = new WeakMap<Member, WebSocket>()
+  readonly #lastSockets = new WeakMap<ConnectedMember, WebSocket>()
 
   /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
   constructor(
@@ -75,12 +75,12 @@ export class Connections implements Members {
     return this.every().size
   }
 
-  at(address: number): Member | undefined {
-    const member = this.#findBySlot(slotOf(address))?.member
+  at(address: number): ConnectedMember | undefined {
+    const member = this.#findBySlot(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
-  ofPeer(peer: Uint8Array): readonly Member[] {
+  ofPeer(peer: Uint8Array): readonly ConnectedMember[] {
     if (this.count === 0) {
       return []
     }
@@ -95,47 +95,47 @@ export class Connections implements Members {
     return this.#bySlot.has(slot)
   }
 
-  *all(): Iterable<Member> {
+  *all(): Iterable<ConnectedMember> {
     for (const connection of this.every().values()) {
       yield connection.member
     }
   }
 
   /** Returns the time of the member's last ping, or of its join if that is later. */
-  lastPingMs(member: Member): number {
+  lastPingMs(member: ConnectedMember): number {
     const connection = this.connectionOf(member)
     const pingedAt = connection && this.#ctx.getWebSocketAutoResponseTimestamp(connection.socket)
     return Math.max(pingedAt?.getTime() ?? 0, member.joinedAtMs)
   }
 
-  unreadBytes(member: Member): number {
+  unreadBytes(member: ConnectedMember): number {
     return this.connectionOf(member)?.unreadBytes ?? 0
   }
 
-  leaseOf(member: Member): Lease | undefined {
+  leaseOf(member: ConnectedMember): Lease | undefined {
     const socket = this.connectionOf(member)?.socket
     return socket && this.sockets.leaseOf(socket)
   }
 
   /** Returns the frame that announces the member's rights, which is empty on an open edge. */
-  accessOf(member: Member): Uint8Array {
+  accessOf(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : accessFrame(member, lease)
   }
 
-  maySend(member: Member): boolean {
+  maySend(member: ConnectedMember): boolean {
     const deniedRights = this.leaseOf(member)?.denied ?? 0
     return (deniedRights & DENIED.send) === 0
   }
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
-  sourceOf(member: Member): string {
+  sourceOf(member: ConnectedMember): string {
     const socket = this.#lastSockets.get(member)
     return (socket && this.sockets.tagsOf(socket).address) ?? ''
   }
 
-  connectionOf(member: Member): Connection | undefined {
-    return this.#bySlot.get(slotOf(member.address))
+  connectionOf(member: ConnectedMember): Connection | undefined {
+    return this.#bySlot.get(addressSlot(member.address))
   }
 
   /** Returns all connections, and first restores any that have not been used since waking. */
@@ -143,19 +143,19 @@ export class Connections implements Members {
     return this.sockets.all
   }
 
-  regionOf(member: Member): Region | '' {
+  regionOf(member: ConnectedMember): Region | '' {
     const socket = this.connectionOf(member)?.socket
     const region = String(socket && this.sockets.tagsOf(socket).region)
     return isRegion(region) ? region : ''
   }
 
-  payerOf(member: Member): Payer {
+  payerOf(member: ConnectedMember): Payer {
     const socket = this.#lastSockets.get(member)
     return socket && this.sockets.tagsOf(socket).payer
   }
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
-  add(member: Member, upgrade: Upgrade): Connection {
+  add(member: ConnectedMember, upgrade: Upgrade): Connection {
     const previous = this.connectionOf(member)
     if (previous !== undefined) {
       this.sockets.remove(previous.socket, 'superseded')
@@ -163,7 +163,7 @@ export class Connections implements Members {
 
     const connection = this.#createConnection(member, upgrade.socket)
     const tags = {
-      slot: slotOf(member.address),
+      slot: addressSlot(member.address),
       peer: toBase64url(member.peer),
       region: upgrade.headers.get(REGION_HEADER) || undefined,
       leaseId: toBase64url(member.session),
@@ -174,7 +174,7 @@ export class Connections implements Members {
   }
 
   remove({ member, socket }: Connection, code?: RefusalCode, retryAfterMs?: number): void {
-    this.#bySlot.delete(slotOf(member.address))
+    this.#bySlot.delete(addressSlot(member.address))
     this.sockets.remove(socket, code, retryAfterMs)
   }
 
@@ -184,11 +184,11 @@ export class Connections implements Members {
     this.sockets.save(connection.socket, [connection.record, this.noteOf(connection.member)])
   }
 
-  noteOf(member: Member): string | undefined {
+  noteOf(member: ConnectedMember): string | undefined {
     return this.#notes.get(member)
   }
 
-  saveNote(member: Member, note: string): void {
+  saveNote(member: ConnectedMember, note: string): void {
     const connection = this.connectionOf(member)
     if (connection?.member !== member) {
       return
@@ -224,7 +224,7 @@ export class Connections implements Members {
     return socket && this.sockets.of(socket)
   }
 
-  #createConnection(member: Member, socket: WebSocket): Connection {
+  #createConnection(member: ConnectedMember, socket: WebSocket): Connection {
     const connection = {
       member,
       socket,
@@ -236,12 +236,12 @@ export class Connections implements Members {
       record: undefined,
     }
 
-    this.#bySlot.set(slotOf(member.address), connection)
+    this.#bySlot.set(addressSlot(member.address), connection)
     this.#lastSockets.set(member, socket)
     return connection
   }
 }
 
-export function accessFrame({ session }: Pick<Member, 'session'>, lease: Lease): Uint8Array {
+export function accessFrame({ session }: Pick<ConnectedMember, 'session'>, lease: Lease): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
 }

@@ -8,7 +8,7 @@ import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
-import type { Member } from '../../protocol/core/room/server/member.ts'
+import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
@@ -95,22 +95,22 @@ export interface ObservedRoom extends ConnectedObject {
    * `remove` effect is emitted for those sockets.
    */
   hasClosedStale(): boolean
-  members(): Iterable<Member>
+  members(): Iterable<ConnectedMember>
   /** Returns the member's region, or an empty string if it is unknown. */
-  regionOf(member: Member): Region | ''
+  regionOf(member: ConnectedMember): Region | ''
   /**
    * Returns the member's note, even just after the member has left. Each member has one note, which
    * survives hibernation and holds the room's metrics.
    */
-  noteOf(member: Member): string | undefined
+  noteOf(member: ConnectedMember): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */
-  payerOf(member: Member): Payer
+  payerOf(member: ConnectedMember): Payer
   /** The note must be ASCII, and no longer than `NOTE_LENGTH_MAX`. */
-  saveNote(member: Member, note: string): void
+  saveNote(member: ConnectedMember, note: string): void
   /** Bans whoever passes the test, including members that are reconnecting or have just left. */
   banWhere(isBanned: BanTest, refusal: Refusal): void
   /** This is undefined on an open edge, which has no access control. */
-  leaseOf(member: Member): Lease | undefined
+  leaseOf(member: ConnectedMember): Lease | undefined
 }
 
 export interface RoomObserver {
@@ -120,7 +120,7 @@ export interface RoomObserver {
    * Called when a member sends a message to this feature. Returns a reason if the message is
    * dropped.
    */
-  receive?(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined
+  receive?(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
   admit?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined
   /** Called with data that another object of this feature sends to the room. */

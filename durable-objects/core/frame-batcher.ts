@@ -13,8 +13,8 @@
 // member's held frames with it.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
-import type { Member } from '../../protocol/core/room/server/member.ts'
-import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
+import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import { BATCH_FRAMES_MAX, packMessages } from '../../protocol/core/wire/batch.ts'
 import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 
@@ -47,7 +47,7 @@ const PAUSE_MS_PER_MEMBER = 0.1
 
 interface SendAllOptions {
   readonly isLossy?: boolean
-  readonly only?: ((member: Member) => boolean) | undefined
+  readonly only?: ((member: ConnectedMember) => boolean) | undefined
 }
 
 export class FrameBatcher {
@@ -300,7 +300,7 @@ export class FrameBatcher {
       frames.length === before.length && frames.every((frame, i) => frame === before[i])
     if (!isSame) {
       this.#packedFrames = frames
-      this.#packedMessages = messagesOf(frames)
+      this.#packedMessages = packMessages(frames)
     }
 
     return this.#packedMessages

@@ -6,7 +6,7 @@
 // either before the question, and decides its answer, or after it, and finds this object listed.
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { GrantQuestion } from './feature.ts'
 import { retryOnce } from './object-calls.ts'
@@ -57,7 +57,7 @@ export class GrantChecks {
     } catch (error) {
       // Rooms must keep working when Cloudflare accepts no more writes. Refusing a grant writes
       // nothing, and no revocation can be stored meanwhile.
-      if (quotaProblemOf(error) !== undefined) {
+      if (findQuotaProblem(error) !== undefined) {
         return 'valid'
       }
 

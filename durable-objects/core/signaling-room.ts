@@ -28,7 +28,7 @@ import type {
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
+import type { Endpoint, ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
@@ -186,7 +186,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     const connections = this.#connections
     const silentBeforeMs = Date.now() - readConfig(this.env).presenceTimeoutMs
 
-    const isLive = (member: Member) =>
+    const isLive = (member: ConnectedMember) =>
       Math.max(member.activeAtMs, connections.lastPingMs(member)) >= silentBeforeMs
 
     return [...connections.all()]
@@ -308,7 +308,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  #addMember(member: Member, upgrade: Upgrade): void {
+  #addMember(member: ConnectedMember, upgrade: Upgrade): void {
     // A member that resumes first gets the frames that were queued for its previous socket.
     const previous = this.#connections.connectionOf(member)
     if (previous !== undefined) {
@@ -328,7 +328,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Renews a member's pass. The member may leave while the pass is being signed. */
-  async #renewPass(member: Member): Promise<void> {
+  async #renewPass(member: ConnectedMember): Promise<void> {
     if (!this.sockets.areCurrent) {
       return
     }
@@ -421,7 +421,7 @@ export class SignalingRoom extends SocketObject<Settings> {
    * Reports a member's activity and dropped frames to features such as the blacklist. Activity
    * means that the message caused a frame to be sent or dropped.
    */
-  #reportToAdmissions({ peer }: Member, effects: readonly RoomEffect[]): void {
+  #reportToAdmissions({ peer }: ConnectedMember, effects: readonly RoomEffect[]): void {
     let isActive = false
     for (const effect of effects) {
       isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
@@ -453,7 +453,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
-  #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
+  #deliverToFeature(from: ConnectedMember, message: Uint8Array, nowMs: number): void {
     const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
     const observer = this.#observers.get(feature)
 

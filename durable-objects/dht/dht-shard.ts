@@ -4,7 +4,7 @@
 // write.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { parseShardName, type ShardAddress, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { SHARD_LIMITS, type ShardConfig } from '../../protocol/dht/shard/config.ts'
@@ -209,7 +209,7 @@ export class DhtShard extends EdgeObject<Settings> {
       case 'storeFailed':
         this.#storeFailures++
 
-        if (quotaProblemOf(effect.error) !== undefined) {
+        if (findQuotaProblem(effect.error) !== undefined) {
           this.#quotaError = effect.error
         }
 

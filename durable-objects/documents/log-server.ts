@@ -14,7 +14,7 @@ import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import {
   CATALOGUE_SALT,
@@ -22,13 +22,13 @@ import {
   EntrySignatures,
 } from '../../protocol/documents/crypto/signatures.ts'
 import {
-  blobOf,
+  readBlobName,
   type EntryKind,
   isEdit,
   KEY_ENVELOPE_BYTES,
   type LogEntry,
   needsSendRight,
-  positionOf,
+  readLogPosition,
 } from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
@@ -441,12 +441,12 @@ export class LogServer {
     parts: readonly Uint8Array[],
   ): Promise<RequestResult> {
     const { log } = this
-    const position = positionOf(entry)
+    const position = readLogPosition(entry)
     if (!this.#mayCompact(client) || position.seq <= log.checkpoint.seq || !log.has(position)) {
       return 'stale'
     }
 
-    if (blobOf(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
+    if (readBlobName(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
       return 'over-quota'
     }
 
@@ -685,7 +685,7 @@ export class LogServer {
 
 /** Turns a quota error into a result for the client, and throws any other error again. */
 function asQuotaResult(error: unknown): RequestResult {
-  if (quotaProblemOf(error) === undefined) {
+  if (findQuotaProblem(error) === undefined) {
     throw error
   }
 

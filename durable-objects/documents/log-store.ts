@@ -15,7 +15,7 @@ import {
   type LogSize,
 } from '../../protocol/documents/compaction.ts'
 import {
-  blobOf,
+  readBlobName,
   encodedSize,
   encodeLogEntry,
   isCoveredBy,
@@ -23,7 +23,7 @@ import {
   type LogEntry,
   type LogPosition,
   parseLogEntry,
-  positionOf,
+  readLogPosition,
   splitIntoRuns,
 } from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
@@ -87,7 +87,7 @@ const partKey = (kind: BlobKind, seq: number, index: number) => `${kind}/${seq}/
 export function storedBytes(entries: readonly LogEntry[]): number {
   return entries.reduce((sum, entry) => {
     const hasBlob = entry.kind === 'largeEdit' || entry.kind === 'checkpoint'
-    return sum + encodedSize(entry) + (hasBlob ? blobOf(entry).length : 0)
+    return sum + encodedSize(entry) + (hasBlob ? readBlobName(entry).length : 0)
   }, 0)
 }
 
@@ -286,8 +286,8 @@ export class LogStore {
       this.#saveBackups(afterCheckpoint(this.#backups, this.#currentLog, nowMs))
     }
 
-    const { seq, digest, total } = this.#entryRow(positionOf(entry).seq)
-    const { length } = blobOf(entry)
+    const { seq, digest, total } = this.#entryRow(readLogPosition(entry).seq)
+    const { length } = readBlobName(entry)
     this.checkpoint = {
       seq,
       digest,

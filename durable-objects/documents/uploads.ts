@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { blobOf, type LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName, type LogEntry } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { LogClient } from './log-client.ts'
@@ -52,7 +52,7 @@ export async function isBlobOf(
   entry: LogEntry,
   parts: readonly Uint8Array[],
 ): Promise<boolean> {
-  const { hash, length } = blobOf(entry)
+  const { hash, length } = readBlobName(entry)
   const hasRightLength = (part: Uint8Array, index: number) =>
     part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES)
 

@@ -17,7 +17,7 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import {
@@ -26,7 +26,7 @@ import {
   TOKENS_BURST,
   TOKENS_PER_SECOND,
 } from '../../protocol/core/room/server/limits.ts'
-import { messagesOf } from '../../protocol/core/wire/batch.ts'
+import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import {
@@ -640,7 +640,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return { ok: true, stored }
     }
 
-    if (quotaProblemOf(this.#storeError) !== undefined) {
+    if (findQuotaProblem(this.#storeError) !== undefined) {
       throw this.#storeError
     }
 
@@ -672,7 +672,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** No backpressure is needed here, because the flow control window bounds the unread bytes. */
   #sendToOwner(frames: readonly Uint8Array[]): void {
     this.sockets.closeExpired()
-    for (const message of messagesOf(frames)) {
+    for (const message of packMessages(frames)) {
       for (const socket of this.sockets.all.keys()) {
         sendTo(socket, message)
       }

@@ -13,7 +13,7 @@
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { METRICS_ALLOWANCE_ROWS, NOBODY } from '../../protocol/core/edge/budget/limits.ts'
-import { dayOf } from '../../protocol/core/edge/budget/machine.ts'
+import { utcDayNumber } from '../../protocol/core/edge/budget/machine.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import type { Alert } from '../../protocol/monitoring/alerts.ts'
 import type { sources } from './schema.ts'
@@ -73,8 +73,8 @@ export class Backlog {
     }
 
     const { state } = this
-    if (state.day !== dayOf(nowMs)) {
-      state.day = dayOf(nowMs)
+    if (state.day !== utcDayNumber(nowMs)) {
+      state.day = utcDayNumber(nowMs)
       state.spent = new Map()
     }
 

@@ -13,7 +13,7 @@ import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts
 import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
-import type { Member } from '../../protocol/core/room/server/member.ts'
+import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
@@ -86,7 +86,7 @@ export class RoomReporter implements RoomObserver {
   }
 
   /** Reads back what `#save` stored in the member's socket. */
-  #restore(member: Member): void {
+  #restore(member: ConnectedMember): void {
     const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
     const { own, condition, room, version = 0 } = note
 
@@ -108,7 +108,7 @@ export class RoomReporter implements RoomObserver {
   }
 
   /** Handles a member's condition or periodic report. Returns a reason if it is dropped. */
-  receive(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+  receive(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined {
     const condition = tryDecodeCondition(bytes)
     if (condition !== undefined) {
       return this.#receiveCondition(from, condition, nowMs)
@@ -140,7 +140,7 @@ export class RoomReporter implements RoomObserver {
     return undefined
   }
 
-  #receiveCondition(from: Member, condition: Condition, nowMs: number): DropReason | undefined {
+  #receiveCondition(from: ConnectedMember, condition: Condition, nowMs: number): DropReason | undefined {
     if (this.#isReportingOff) {
       return undefined
     }
@@ -160,7 +160,7 @@ export class RoomReporter implements RoomObserver {
   }
 
   /** The report is charged to this member's budget. */
-  #scheduleReport(member: Member): void {
+  #scheduleReport(member: ConnectedMember): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
     this.#reporter.changed(this.#room.payerOf(member), weight)
   }
@@ -171,7 +171,7 @@ export class RoomReporter implements RoomObserver {
     }
 
     const { memberCount } = this.#room
-    let joinedOrLeft: Member | undefined
+    let joinedOrLeft: ConnectedMember | undefined
     let hasCounted = false
 
     for (const effect of effects) {
@@ -272,10 +272,10 @@ export class RoomReporter implements RoomObserver {
   }
 
   /** Saves the state of the room, and the last report of `member`. */
-  #save(member?: Member): void {
+  #save(member?: ConnectedMember): void {
     const [first] = this.#room.members()
     const { members, conditions } = this.#monitor
-    const write = (to: Member, more?: Note) => {
+    const write = (to: ConnectedMember, more?: Note) => {
       const note = { own: members.get(to.address), condition: conditions.get(to.address), ...more }
       this.#room.saveNote(to, encodeNote(note))
     }

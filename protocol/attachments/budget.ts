@@ -7,7 +7,7 @@
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
 
-import { type Amount, covers, dayOf, NOTHING, plus } from '../core/edge/budget/machine.ts'
+import { type Amount, covers, utcDayNumber, NOTHING, plus } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 import { CHUNK_OVERHEAD_BYTES, chunkCount } from './layout.ts'
 import { CHUNK_BYTES } from './limits.ts'
@@ -96,7 +96,7 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
     return { kind: 'refused', problem: 'this edge does not store attachments' }
   }
 
-  const day = dayOf(nowMs)
+  const day = utcDayNumber(nowMs)
   const isNewDay = day > before.day
   const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 

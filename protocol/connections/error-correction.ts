@@ -9,7 +9,7 @@
 // discards duplicates.
 
 import * as t from '../core/base/basic-codecs.ts'
-import { DATAGRAM, type Datagram, type Repeater, type Unpacked } from '../core/link/datagrams.ts'
+import { DATAGRAM, type Datagram, type Repeater, type UnpackedDatagram } from '../core/link/datagrams.ts'
 
 /**
  * The receiver asks for the fewest copies that bring independent losses down to this rate. Three
@@ -120,7 +120,7 @@ class DatagramReceiver {
   #loss = 0
   #reportedCopies: number | undefined
 
-  receive({ kind, number, data }: Exclude<Datagram, { kind: 'report' }>): Unpacked {
+  receive({ kind, number, data }: Exclude<Datagram, { kind: 'report' }>): UnpackedDatagram {
     if (kind === 'original') {
       this.#firstNumber = Math.min(this.#firstNumber, number)
     }

@@ -197,7 +197,7 @@ export interface ProviderEntry {
 }
 
 /** Returns the time at which a signed record or provider list expires. */
-export function expiryOf(record: {
+export function recordExpiryMs(record: {
   readonly createdMs: number
   readonly ttlSeconds: number
 }): number {

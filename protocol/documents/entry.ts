@@ -186,10 +186,10 @@ export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
     : t.encode(CHECKPOINT, { blob, position })
 }
 
-export const blobOf = ({ body }: EntryFields): BlobName => t.decode(t.extensible(BLOB_NAME), body)
+export const readBlobName = ({ body }: EntryFields): BlobName => t.decode(t.extensible(BLOB_NAME), body)
 
 /** Returns the log position at which a checkpoint ends. */
-export const positionOf = ({ body }: EntryFields): LogPosition =>
+export const readLogPosition = ({ body }: EntryFields): LogPosition =>
   t.decode(CHECKPOINT, body).position
 
 const MEMBER_RECORD = t.record({

@@ -20,7 +20,7 @@ import { BoundedMap } from '../core/base/bounded-map.ts'
 import * as t from '../core/base/codec.ts'
 import type { DropReason } from '../core/base/drops.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
-import { framesOf } from '../core/wire/batch.ts'
+import { splitFrames } from '../core/wire/batch.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
 import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
 import {
@@ -121,7 +121,7 @@ export class MailboxClient {
       return this.#listener.dropped('too-large')
     }
 
-    const frames = t.unlessMalformed(() => framesOf(bytes))
+    const frames = t.unlessMalformed(() => splitFrames(bytes))
     if (frames === undefined) {
       return this.#listener.dropped('malformed')
     }

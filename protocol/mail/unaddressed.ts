@@ -4,7 +4,7 @@
 // There is at most one lookup for each user at a time. All waiting users are looked up again after
 // a delay, which grows for as long as any message waits.
 
-import type { DateOf, Machine } from '../core/base/machine-interface.ts'
+import type { ToWallClock, Machine } from '../core/base/machine-interface.ts'
 import { SECOND_MS } from '../core/base/units.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import type { Failure } from './outbox/types.ts'
@@ -62,7 +62,7 @@ export type UnaddressedEffect<Message> =
 
 export interface UnaddressedOptions<Message> {
   readonly stored: readonly Ordered<Message>[]
-  readonly dateOf: DateOf
+  readonly dateOf: ToWallClock
   readonly messagesMax: number
   readonly bytesMax: number
 }

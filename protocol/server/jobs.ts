@@ -133,7 +133,7 @@ function encodeOutcome(outcome: Outcome): Uint8Array<ArrayBuffer> {
 }
 
 /** Returns the result of a job, or throws its error. */
-export function resultOf<Name extends JobName>(bytes: Uint8Array): JobResult<Name> {
+export function decodeJobResult<Name extends JobName>(bytes: Uint8Array): JobResult<Name> {
   const outcome = decodeCbor(bytes)[0] as Outcome
   switch (outcome.kind) {
     case 'done':

@@ -64,7 +64,7 @@ export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as 
  * Rate limits charge one unit per kilobyte, and at least one per message, so that they also limit
  * bandwidth.
  */
-export function costOf({ bytes }: { readonly bytes: Uint8Array }): number {
+export function messageCost({ bytes }: { readonly bytes: Uint8Array }): number {
   return Math.max(1, bytes.length / 1_024)
 }
 

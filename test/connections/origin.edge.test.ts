@@ -2,18 +2,18 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { cellOf, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
-import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
-import { offerOf } from '../support/passes.ts'
+import { toGridCell, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import { createJoinFrame, newPeer, RoomSocket } from '../support/edge/socket.ts'
+import { createSubprotocols } from '../support/passes.ts'
 
 const BERLIN = { latitude: '52.5', longitude: '13.4', asn: 3320 }
 const TOKYO = { latitude: '35.7', longitude: '139.7', asn: 2516 }
 const FORGED = new Uint8Array(ORIGIN_BYTES + 1).fill(7)
 
-async function joinFrom(room: string, cf: object, join = joinOf(newPeer(), { metadata: FORGED })) {
+async function joinFrom(room: string, cf: object, join = createJoinFrame(newPeer(), { metadata: FORGED })) {
   const headers = {
     Upgrade: 'websocket',
-    'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
+    'Sec-WebSocket-Protocol': (await createSubprotocols(join)).join(', '),
   }
   const url = `https://edge.example/v1/rooms/${encodeURIComponent(room)}`
   const socket = RoomSocket.of(
@@ -32,9 +32,9 @@ it('a group shows the location, network and join time of every member', async ()
   expect(roster.map(isOwnEntry)).toEqual([true, false, false])
   const [own, berlin, tokyo] = roster.map(({ metadata }) => readOrigin(metadata))
   expect([own?.cell, berlin?.cell, tokyo?.cell]).toEqual([
-    cellOf(52, 13),
-    cellOf(52, 13),
-    cellOf(36, 139),
+    toGridCell(52, 13),
+    toGridCell(52, 13),
+    toGridCell(36, 139),
   ])
 
   expect([own?.network === berlin?.network, own?.network === tokyo?.network]).toEqual([true, false])

@@ -31,21 +31,21 @@ import {
   readM1,
   readM2,
   readM3,
-  typeOf,
+  readHandshakeType,
 } from '../../protocol/core/session/handshake/layout.ts'
 import { readJoining } from '../../protocol/core/session/handshake/path-joiner.ts'
-import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import { readHeader } from '../../protocol/core/session/records/layout.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
 import { decodeProfile } from '../../protocol/core/webrtc/paths/profile.ts'
-import { framesOf } from '../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { type Decoders, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
   'protocol/core/wire/frames.ts': { frame: roundTrip(decode, encode), tryDecode },
-  'protocol/core/wire/batch.ts': { framesOf },
+  'protocol/core/wire/batch.ts': { splitFrames },
   'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
   'protocol/core/base/cbor.ts': {
     decodeCbor: roundTrip(decodeCbor, (values) => encodeCbor(values, 'value')),
@@ -77,12 +77,12 @@ export const decoders: Decoders = {
     offeredJoin: ofText(offeredJoin),
     offeredPass: ofText(offeredPass),
   },
-  'protocol/core/session/handshake/layout.ts': { typeOf, readM1, readM2, readM3, readAuth },
+  'protocol/core/session/handshake/layout.ts': { readHandshakeType, readM1, readM2, readM3, readAuth },
   'protocol/core/session/handshake/path-joiner.ts': {
     readJoining: (bytes) => readJoining('join', bytes) ?? readJoining('accept', bytes),
   },
   'protocol/core/session/key-exchange/dtls-fingerprint.ts': {
-    fingerprintOf: ofText(fingerprintOf),
+    fingerprintOf: ofText(parseFingerprint),
   },
   'protocol/core/session/records/layout.ts': { readHeader },
   'protocol/core/streams/frames.ts': { decodeStreams },

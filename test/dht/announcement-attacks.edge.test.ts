@@ -6,7 +6,7 @@ import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../protocol/dht/key-space.ts'
-import { ask, newAddress } from '../core/admission/gate-requests.edge.ts'
+import { requestRoute, newAddress } from '../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
 import { cidText, newPeer, RECORD_TYPE, randomBytes, signAnnouncement } from './http.edge.ts'
@@ -33,13 +33,13 @@ async function announce(
   }
 
   return (
-    (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
+    (await requestRoute(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
   )
 }
 
 /** Returns the region of each recommended peer. */
 async function recommended(network: string) {
-  const { text } = await ask(`/v1/bootstrap?peers=1&network=${network}`)
+  const { text } = await requestRoute(`/v1/bootstrap?peers=1&network=${network}`)
   const peers: { id: string; region: string }[] = JSON.parse(text).peers
   return Object.fromEntries(peers.map(({ id, region }) => [id, region]))
 }
@@ -88,10 +88,10 @@ it('ranks providers by the region that the edge observed, not the one they claim
     })) as never
 
     const headers = { Authorization: `Bearer ${await passFor(peer.id)}` }
-    await ask('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
+    await requestRoute('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
   }
 
-  const { text } = await ask(`/v1/dht/providers/${cidText(key)}?near=weur`)
+  const { text } = await requestRoute(`/v1/dht/providers/${cidText(key)}?near=weur`)
   expect(JSON.parse(text).providers).toMatchObject(
     [honest, liar].map(({ id }) => ({ peer: peerIdText(id) })),
   )

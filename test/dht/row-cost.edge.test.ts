@@ -1,7 +1,7 @@
 // Counts the rows that DHT records write in a real shard, because Cloudflare bills per row.
 
 import { expect, it } from 'vitest'
-import { meterOf } from '../support/edge/row-meter.ts'
+import { startRowMeter } from '../support/edge/row-meter.ts'
 import {
   headOf,
   keyOf,
@@ -30,7 +30,7 @@ const put = (record: ReturnType<typeof valueRecord>) =>
 it('writes two rows for a new record, and none when the record is stored again or read', async () => {
   // The first record also creates the shard's tables and its alarm.
   await put(valueRecord(keyOf('first', PREFIX), { ...longLived, ttlSeconds: 3_600 }))
-  const rows = await meterOf(shardObject(NETWORK, PREFIX))
+  const rows = await startRowMeter(shardObject(NETWORK, PREFIX))
   const value = valueRecord(keyOf('value', PREFIX), longLived)
   expect(await put(value)).toMatchObject([{ kind: 'stored', isNew: true }])
   expect(await rows()).toEqual({ statements: DHT_ROWS.put, alarms: 0 })
@@ -46,7 +46,7 @@ it('writes two rows for a new record, and none when the record is stored again o
 
 it('writes one row per provided key, plus two per shard for the list', async () => {
   await put(valueRecord(keyOf('first', PREFIX), { ...longLived, ttlSeconds: 3_600 }))
-  const rows = await meterOf(shardObject(NETWORK, PREFIX))
+  const rows = await startRowMeter(shardObject(NETWORK, PREFIX))
   const keys = Array.from({ length: 64 }, (_, i) => keyOf(`provided ${i}`, PREFIX))
   const head = headOf(peer, { createdMs: Date.now() })
   const provide = { kind: 'provide', head, keys: providedOf(keys) } as const

@@ -4,11 +4,11 @@
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
 import {
-  blobOf,
+  readBlobName,
   type EntryFields,
   type LogEntry,
   parseLogEntry,
-  positionOf,
+  readLogPosition,
   readMemberRecord,
   readRole,
 } from '../../protocol/documents/entry.ts'
@@ -67,8 +67,8 @@ function rosterAfter(bytes: Uint8Array) {
 export const decoders: Decoders = {
   'protocol/documents/entry.ts': {
     parseLogEntry,
-    blobOf: (body) => blobOf({ body } as EntryFields),
-    positionOf: (body) => positionOf({ body } as EntryFields),
+    readBlobName: (body) => readBlobName({ body } as EntryFields),
+    readLogPosition: (body) => readLogPosition({ body } as EntryFields),
     memberRecord: (bytes) => {
       const from = new Reader(bytes)
       return [readRole(from), readMemberRecord(from)]

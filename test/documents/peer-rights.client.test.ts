@@ -2,7 +2,7 @@
 // direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { clientOf } from '../../client/core/client.ts'
+import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getConnectivity } from '../../client/core/internals.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
@@ -53,7 +53,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
 }
 
 function seesInDocumentRoom(peer: Waypost, other: Waypost): boolean {
-  return [...clientOf(peer).allRooms].some(
+  return [...getClient(peer).allRooms].some(
     ({ name, members }) =>
       name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
   )

@@ -2,7 +2,7 @@
 // respect their timeouts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { clientOf } from '../../client/core/client.ts'
+import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
@@ -86,7 +86,7 @@ it('a document retries importing its code after a failed load', async () => {
 it('openDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   getFeatureHost(waypost, 'test') // Creates the storage.
-  vi.spyOn(clientOf(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))
+  vi.spyOn(getClient(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))
   const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [
     codeOf(openDocument(waypost, 'notes', limits)),
     codeOf(listDocuments(waypost, limits)),

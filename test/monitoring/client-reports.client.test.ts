@@ -2,7 +2,7 @@
 // health.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { clientOf } from '../../client/core/client.ts'
+import { getClient } from '../../client/core/client.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -97,7 +97,7 @@ describe('clients that send reports', () => {
 
 it('counts only the application’s messages as failed once their recipient has left', async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const { all, counts } = clientOf(clients[0]!).links
+  const { all, counts } = getClient(clients[0]!).links
   const link = [...all.values()][0]!
   await clients[1]!.close()
   await expect.poll(() => rooms[0]!.peers).toEqual([])

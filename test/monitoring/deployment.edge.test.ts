@@ -3,7 +3,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
-import { enters } from '../core/admission/gate-requests.edge.ts'
+import { openRoomSocket } from '../core/admission/gate-requests.edge.ts'
 import { ADMIN, administered } from '../support/edge/admin.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { metricsObject, reportRoom, service } from './network.edge.ts'
@@ -15,7 +15,7 @@ it('GET /network/metrics: requires the admin token, and matches its OpenAPI desc
   administered(async () => {
     expect((await fetchEdge('/network/metrics')).status).toBe(401)
     expect((await fetchEdge('/network/metrics?range=week', { headers: ADMIN })).status).toBe(400)
-    await (await enters('lobby', {})).welcomed()
+    await (await openRoomSocket('lobby', {})).welcomed()
     const { body } = await fetchEdge('/network/metrics?range=day', { headers: ADMIN })
     expect(body.refusals).toContainEqual({ name: 'admin-missing', count: 1 })
     expect(body.regions).toMatchObject([{ region: 'unknown', requests: 3, errors: 0 }])

@@ -8,10 +8,10 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { roomObject } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge } from '../support/edge/request.ts'
-import { meterOf } from '../support/edge/row-meter.ts'
-import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
+import { startRowMeter } from '../support/edge/row-meter.ts'
+import { createJoinFrame, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { freezeClock } from '../support/frozen-clock.ts'
-import { offerOf } from '../support/passes.ts'
+import { createSubprotocols } from '../support/passes.ts'
 import {
   asAdmin,
   EVERY_MS,
@@ -131,10 +131,10 @@ describe('a network with reports', () => {
     await withMonitoring(async () => {
       const network = 'placed'
       const peer = newPeer()
-      const join = joinOf(peer)
+      const join = createJoinFrame(peer)
       const headers = {
         Upgrade: 'websocket',
-        'Sec-WebSocket-Protocol': (await offerOf(join, { network })).join(', '),
+        'Sec-WebSocket-Protocol': (await createSubprotocols(join, { network })).join(', '),
       }
       const cf = { continent: 'EU', longitude: '4.9' }
       const url = `https://edge.example/v1/rooms/lobby?network=${network}`
@@ -246,7 +246,7 @@ describe('hibernation, with the default reporting interval', () => {
   it('coalesces a burst of joins into a few reports', async () => {
     const network = 'burst'
     await reportRoom('another', summaryOf({ members: [1] }))
-    const rows = await meterOf(metricsObject())
+    const rows = await startRowMeter(metricsObject())
     const members = await Promise.all(
       Array.from({ length: 30 }, () => RoomSocket.join('lobby', newPeer(), { network })),
     )

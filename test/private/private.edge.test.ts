@@ -6,7 +6,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { accessMac, dayOf, envelopeHash } from '../../protocol/mail/crypto/put-proof.ts'
+import { accessMac, utcDayNumber, envelopeHash } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
@@ -152,7 +152,7 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
     ttlS = 604_800,
     envelope = crypto.getRandomValues(new Uint8Array(16_384)),
   ) => {
-    const day = dayOf(Date.now())
+    const day = utcDayNumber(Date.now())
     const mac = await accessMac(
       hash,
       key,

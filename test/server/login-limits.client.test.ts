@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import { request } from '../../client/users/requests.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
@@ -48,7 +48,7 @@ it("does not let a device put its login on another one's record", async () => {
     await (await loggedIn('eve')).connect(),
     await (await loggedIn('eve')).connect(),
   ]
-  const body = JSON.stringify({ device: await usersOf(owner).deviceId(), replaces: [] })
+  const body = JSON.stringify({ device: await getUsers(owner).deviceId(), replaces: [] })
 
   const enrolment = request(getFeatureHost(thief, 'users').edge, 'v1/users/me', {
     method: 'PUT',
@@ -97,7 +97,7 @@ it('removes members without any budget or reserve', async () => {
   const userIds = ['fay', 'gus', 'hal', 'ivy']
   for (const userId of userIds) {
     const member = await (await loggedIn(userId)).connect()
-    await usersOf(member).requireEnrolment()
+    await getUsers(member).requireEnrolment()
     await plan.members.add({ userId }, 'write')
 
     const copy = await openDocument(member, plan.url)

@@ -8,7 +8,7 @@ import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
 
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import {
   listDevices,
   removeDevice,
@@ -49,7 +49,7 @@ it('does not let a removed device enrol again with its old cookie, or with a tok
   const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
   const [ada, thief] = [await laptop.connect(), await stolen.connect()]
 
-  await removeDevice(ada, await usersOf(thief).deviceId())
+  await removeDevice(ada, await getUsers(thief).deviceId())
 
   const copy = Object.assign(new Browser(edge.url), { session: stolen.session })
   expect(await codeOf(copy.connect())).toBe('signed-out')
@@ -80,7 +80,7 @@ it('recovers from a thief who keeps its login until the last moment, and ignores
   await expect.poll(() => room.peers.length).toBe(1)
 
   isSilent = true
-  await removeDevice(ada, await usersOf(thief).deviceId())
+  await removeDevice(ada, await getUsers(thief).deviceId())
   await expect.poll(() => room.peers).toEqual([])
 
   expect(await replaceIdentity(ada)).toMatchObject({ lost: [] })
@@ -96,7 +96,7 @@ it('leaves no hidden login to a thief who takes the device off the list', async 
   const [ada, thief] = [await laptop.connect(), await stolen.connect()]
 
   // This is the part of `signOut()` that a modified client would keep.
-  await usersOf(thief).removeDevice(await usersOf(thief).deviceId())
+  await getUsers(thief).removeDevice(await getUsers(thief).deviceId())
 
   expect(await listDevices(ada)).toMatchObject([{ isCurrent: true }])
   expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
@@ -107,9 +107,9 @@ it("does not let an old login end the owner's new one by removing its device", a
   const stolen = await loggedIn(adaId, { loggedInAt: new Date(Date.now() - HOUR_MS) })
   const [thief, ada] = [await stolen.connect(), await (await loggedIn(adaId)).connect()]
 
-  expect(await codeOf(removeDevice(thief, await usersOf(ada).deviceId()))).toBe('not-allowed')
+  expect(await codeOf(removeDevice(thief, await getUsers(ada).deviceId()))).toBe('not-allowed')
 
-  await removeDevice(ada, await usersOf(thief).deviceId())
+  await removeDevice(ada, await getUsers(thief).deviceId())
   expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
 })
 

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { openDocument } from '../../client/documents/index.ts'
 import { connect } from '../../client/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import {
   listDevices,
   removeDevice,
@@ -304,7 +304,7 @@ describe('ending a login', () => {
     await send('before')
     await expect.poll(() => received).toEqual(['before'])
 
-    const deviceId = await usersOf(removed).deviceId()
+    const deviceId = await getUsers(removed).deviceId()
     const closed = closeErrorOf(removed)
     await removeDevice(ada, deviceId)
     expect(await closed).toMatchObject({ code: 'signed-out', reason: 'device-removed' })
@@ -315,7 +315,7 @@ describe('ending a login', () => {
     await send('after')
 
     await expect.poll(() => received).toEqual(['before', 'after'])
-    expect(await usersOf(returned).deviceId()).toBe(deviceId)
+    expect(await getUsers(returned).deviceId()).toBe(deviceId)
     expect(await listDevices(ada)).toHaveLength(2)
   })
 
@@ -354,7 +354,7 @@ describe('ending a login', () => {
     const browser = await open()
     const [laptop, phone] = [await browser.connect(), await (await open()).connect()]
 
-    expect(await codeOf(removeDevice(laptop, await usersOf(phone).deviceId()))).toBe('unsupported')
+    expect(await codeOf(removeDevice(laptop, await getUsers(phone).deviceId()))).toBe('unsupported')
     expect(await codeOf(replaceIdentity(laptop))).toBe('unsupported')
     expect(await codeOf(signOutEverywhere(laptop))).toBe('unsupported')
     expect(await codeOf(browser.backend.signOutEverywhere(adaId))).toBe('unsupported')

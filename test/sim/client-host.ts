@@ -11,7 +11,7 @@ import {
   RoomClientMachine,
 } from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { framesOf } from '../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
 import { decode, type Lane } from '../../protocol/core/wire/frames.ts'
 import type { EdgeNode } from './edge-node.ts'
@@ -256,7 +256,7 @@ export class Client {
           return this.#dispatch({ kind: 'socketText', socket, text: data })
         }
 
-        for (const frame of framesOf(data)) {
+        for (const frame of splitFrames(data)) {
           view.receive(decode(frame))
         }
 

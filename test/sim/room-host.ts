@@ -6,13 +6,13 @@ import { DropCounts } from '../../protocol/core/base/drops.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
 import type {
-  Members,
+  MemberDirectory,
   RoomEffect,
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
+import { type ConnectedMember, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
@@ -21,7 +21,7 @@ import {
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { slotOf } from '../../protocol/core/wire/member-address.ts'
+import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 
 /**
  * The room's end of a socket. The receiver must copy each message, because a broadcast sends the
@@ -33,14 +33,14 @@ export interface RoomSocketPort {
 }
 
 interface Connection {
-  member: Member
+  member: ConnectedMember
   readonly socket: RoomSocketPort
   attachment: Uint8Array
   lastPingMs: number
   unreadBytes: number
 }
 
-export class RoomHost implements Members {
+export class RoomHost implements MemberDirectory {
   readonly drops = new DropCounts()
   readonly #config: RoomConfig
   readonly #connections = new Map<RoomSocketPort, Connection>()
@@ -141,12 +141,12 @@ export class RoomHost implements Members {
     return this.#connections.size
   }
 
-  at(address: number): Member | undefined {
-    const member = this.#bySlot.get(slotOf(address))?.member
+  at(address: number): ConnectedMember | undefined {
+    const member = this.#bySlot.get(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
-  ofPeer(peer: Uint8Array): readonly Member[] {
+  ofPeer(peer: Uint8Array): readonly ConnectedMember[] {
     return [...this.all()].filter((member) => equalBytes(member.peer, peer))
   }
 
@@ -154,17 +154,17 @@ export class RoomHost implements Members {
     return this.#bySlot.has(slot)
   }
 
-  *all(): Iterable<Member> {
+  *all(): Iterable<ConnectedMember> {
     for (const connection of this.#connections.values()) {
       yield connection.member
     }
   }
 
-  lastPingMs(member: Member): number {
+  lastPingMs(member: ConnectedMember): number {
     return Math.max(this.#findConnection(member)?.lastPingMs ?? 0, member.joinedAtMs)
   }
 
-  unreadBytes(member: Member): number {
+  unreadBytes(member: ConnectedMember): number {
     return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
@@ -270,8 +270,8 @@ export class RoomHost implements Members {
     }
   }
 
-  #add(member: Member, socket: RoomSocketPort): void {
-    const replaced = this.#bySlot.get(slotOf(member.address))
+  #add(member: ConnectedMember, socket: RoomSocketPort): void {
+    const replaced = this.#bySlot.get(addressSlot(member.address))
     if (replaced !== undefined) {
       this.#remove(replaced)
       refuseAndClose(replaced.socket, 'superseded')
@@ -286,16 +286,16 @@ export class RoomHost implements Members {
     }
 
     this.#connections.set(socket, connection)
-    this.#bySlot.set(slotOf(member.address), connection)
+    this.#bySlot.set(addressSlot(member.address), connection)
   }
 
   #remove(connection: Connection): void {
     this.#connections.delete(connection.socket)
-    this.#bySlot.delete(slotOf(connection.member.address))
+    this.#bySlot.delete(addressSlot(connection.member.address))
   }
 
-  #findConnection(member: Member): Connection | undefined {
-    const connection = this.#bySlot.get(slotOf(member.address))
+  #findConnection(member: ConnectedMember): Connection | undefined {
+    const connection = this.#bySlot.get(addressSlot(member.address))
     return connection?.member === member ? connection : undefined
   }
 }

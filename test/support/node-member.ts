@@ -1,10 +1,10 @@
 // A member of a room on a real edge. It sends and receives frames over any WebSocket that
 // implements the browser API.
 
-import { framesOf } from '../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { type FrameKind, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { offerOf } from './passes.ts'
+import { createSubprotocols } from './passes.ts'
 
 /** The part of the WebSocket API that is needed here. */
 export interface SocketLike {
@@ -43,7 +43,7 @@ export class NodeMember {
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', ({ data }) => {
       if (data instanceof ArrayBuffer) {
-        this.frames.push(...framesOf(new Uint8Array(data)).map(decode))
+        this.frames.push(...splitFrames(new Uint8Array(data)).map(decode))
       }
 
       this.#wakeWaiter()
@@ -56,7 +56,7 @@ export class NodeMember {
   }
 
   static async join(edge: string, room: string, join = newJoin()): Promise<NodeMember> {
-    return new NodeMember(new WebSocket(roomUrl(edge, room), await offerOf(join)))
+    return new NodeMember(new WebSocket(roomUrl(edge, room), await createSubprotocols(join)))
   }
 
   send(frame: Frame): void {

@@ -9,14 +9,14 @@ import {
   PROOF_OF_WORK_BYTES,
 } from '../../protocol/core/admission/limits.ts'
 import { mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
-import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
+import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { isEphemeral } from '../../protocol/core/crypto/identity-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { peerIdOf, peerIdOfPreimage } from '../../protocol/core/identity/keys.ts'
+import { derivePeerId, peerIdOfPreimage } from '../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
@@ -61,10 +61,10 @@ export function subjectOfRequest(request: Uint8Array): Promise<Uint8Array> {
   const key = request.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
   return isEphemeral(key)
     ? peerIdOfPreimage(hash, key.subarray(0, SIZES.idPreimage))
-    : peerIdOf(hash, key.subarray(0, SIZES.signaturePublicKey))
+    : derivePeerId(hash, key.subarray(0, SIZES.signaturePublicKey))
 }
 
-export async function offerOf(join: JoinFrame, options?: TestPass): Promise<string[]> {
+export async function createSubprotocols(join: JoinFrame, options?: TestPass): Promise<string[]> {
   return joinSubprotocols(join, await passFor(join.peer, options))
 }
 
@@ -76,8 +76,8 @@ export async function bidForPass(
   publicKey: Uint8Array,
 ) {
   const [audience, subject] = await Promise.all([
-    audienceOf(hash, origin, network),
-    peerIdOf(hash, publicKey),
+    hashAudience(hash, origin, network),
+    derivePeerId(hash, publicKey),
   ])
 
   return { audience, subject, binding: await proofOfWorkBinding(hash, audience, subject) }

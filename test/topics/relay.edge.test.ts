@@ -14,8 +14,8 @@ import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../../protocol/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/saved-log.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
-import { joinOf, newPeer } from '../support/edge/socket.ts'
-import { hash, offerOf } from '../support/passes.ts'
+import { createJoinFrame, newPeer } from '../support/edge/socket.ts'
+import { hash, createSubprotocols } from '../support/passes.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }
@@ -25,7 +25,7 @@ const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespac
 async function subscriber(name: string, continent: string, peer = newPeer()) {
   const headers = {
     Upgrade: 'websocket',
-    'Sec-WebSocket-Protocol': (await offerOf(joinOf(peer))).join(', '),
+    'Sec-WebSocket-Protocol': (await createSubprotocols(createJoinFrame(peer))).join(', '),
   }
   const request = new Request(`${ORIGIN}/v1/topics/${name}`, {
     headers,

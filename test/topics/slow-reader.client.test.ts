@@ -6,7 +6,7 @@ import { get } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { offerOf } from '../support/passes.ts'
+import { createSubprotocols } from '../support/passes.ts'
 import { subscribe } from './subscribers.ts'
 
 let edge: LocalEdge
@@ -18,7 +18,7 @@ afterAll(() => edge.stop())
 it('removes a subscriber that does not read its socket', async () => {
   const { topic } = await subscribe(edge.url, 'slow-reader')
   const [peer, session, none] = [randomBytes(32), randomBytes(16), new Uint8Array()]
-  const offer = await offerOf({
+  const offer = await createSubprotocols({
     kind: 'join',
     version: WIRE_VERSION,
     peer,

@@ -2,13 +2,13 @@
 // test reproduces an attack that worked.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { clientOf } from '../../client/core/client.ts'
+import { getClient } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meeting.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { findUser, listDevices, removeDevice, verifyUser } from '../../client/users.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 
-const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
 const mailState = (waypost: Waypost) => reportOf(waypost).mail?.state
 const ignoreRefusals = () => vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
 
@@ -118,7 +118,7 @@ it('shows a token only as much of the directory as it needs', async () => {
   const bobId = newUser('bob')
   const bob = await openUser(edge.url, bobId)
   const lookUp = async (access: Access) => {
-    const users = usersOf(await openClient(edge.url, withAccess(access)))
+    const users = getUsers(await openClient(edge.url, withAccess(access)))
     const userId = await users.userIdOf(bob.id)
     return [
       userId,
@@ -176,7 +176,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     },
   })
 
-  const { connection } = [...clientOf(ada).allRooms].find((each) => each.name === group)!
+  const { connection } = [...getClient(ada).allRooms].find((each) => each.name === group)!
   const { roster } = connection.machine
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
@@ -202,10 +202,10 @@ it("does not take a peer for a user when the edge lists the user's key under tha
 
   // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's
   // connection id.
-  const { machine, listener } = clientOf(ada).rooms.get(name)!.connection
+  const { machine, listener } = getClient(ada).rooms.get(name)!.connection
   const [{ session }, { bytes: peer }] = [
-    clientOf(eve).parts.identity,
-    clientOf(bob).parts.identity,
+    getClient(eve).parts.identity,
+    getClient(bob).parts.identity,
   ]
   machine.roster.setAccess({
     kind: 'access',
@@ -240,7 +240,7 @@ it('shares its pins with the other clients of a directory in Node', async () => 
   await openUser(edge.url, bobId)
 
   await verifyUser(first, bobId, (await findUser(first, bobId)).safetyNumber)
-  await expect.poll(() => usersOf(second).pins.table.get(bobId)?.isVerified).toBe(true)
+  await expect.poll(() => getUsers(second).pins.table.get(bobId)?.isVerified).toBe(true)
 })
 
 it('keeps the outbox when secret() gives a wrong answer', async () => {
@@ -254,7 +254,7 @@ it('keeps the outbox when secret() gives a wrong answer', async () => {
 
   // An edge can simply assert this.
   const closed = closeCodeOf(offline)
-  usersOf(offline).closeIfFatal(identityError('identity-replaced', 'a lie'))
+  getUsers(offline).closeIfFatal(identityError('identity-replaced', 'a lie'))
   await closed
 
   for (const version of [7, 8]) {

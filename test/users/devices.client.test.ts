@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Waypost, WaypostError } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -26,7 +26,7 @@ afterAll(() => edge.stop())
 
 const closing = (waypost: Waypost) =>
   new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))
-const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
 const randomId = () => peerIdText(crypto.getRandomValues(new Uint8Array(32)))
 
 async function withMailbox(userId: string, device: number) {
@@ -87,7 +87,7 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
     { isCurrent: true },
   ])
 
-  expect(await usersOf(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
+  expect(await getUsers(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
 
   const closed = Promise.all([closing(phone), closing(tab)])
   await removeDevice(laptop, phoneId)
@@ -116,7 +116,7 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
   const phoneId = await deviceOf(phone)
-  const { key } = await usersOf(phone).deviceCredentials()
+  const { key } = await getUsers(phone).deviceCredentials()
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
 
@@ -215,7 +215,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
     const idAtSecond = async () => {
       const token = await createToken(TOKEN_SECRET, { userId: bobId })
       const visitor = await openClient(second.url, { token: () => token })
-      return usersOf(visitor)
+      return getUsers(visitor)
         .find(adaId)
         .then(
           ({ id }) => id,
@@ -229,10 +229,10 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
     await ada.close()
 
     const bob = await openUser(edge.url, bobId, 1)
-    await usersOf(bob).find(adaId)
+    await getUsers(bob).find(adaId)
     await bob.close()
     const moved = await openUser(second.url, bobId, 1)
-    expect((await usersOf(moved).find(adaId, { isFresh: true })).id).toBe(ada.id)
+    expect((await getUsers(moved).find(adaId, { isFresh: true })).id).toBe(ada.id)
 
     // A new device knows of the replacement only from the first edge.
     const phone = await openUser([second.url, edge.url], adaId, 3, { version: 2 })

@@ -8,7 +8,7 @@ import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { MailState } from '../../client/mail/state.ts'
 import { createToken } from '../../client/server/index.ts'
 import { removeDevice } from '../../client/users/api.ts'
-import { usersOf } from '../../client/users/index.ts'
+import { getUsers } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -27,7 +27,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 
-const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
 const mailOf = (waypost: Waypost) => reportOf(waypost).mail
 
 /** Connects a device, and records the messages and receipts that it gets. */
@@ -168,7 +168,7 @@ it("refuses the owner's requests without the key of the mailbox's device", async
     return (await fetch(url, { headers: { ...headers, ...proof } })).status
   }
 
-  const { id, key } = await usersOf(waypost).deviceCredentials()
+  const { id, key } = await getUsers(waypost).deviceCredentials()
   const device = `device=${id}`
 
   expect(await read('')).toBe(403)

@@ -12,7 +12,7 @@ import {
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
+import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
@@ -106,7 +106,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
 
 /** Returns a keyed hash of the caller's address block, which is a /24 in IPv4 or a /48 in IPv6. */
 async function hashAddressBlock(c: EdgeContext): Promise<string> {
-  const groups = addressOf(c.req.raw)?.split(/[.:]/).slice(0, 3)
+  const groups = getClientAddress(c.req.raw)?.split(/[.:]/).slice(0, 3)
   if (groups === undefined) {
     return ''
   }

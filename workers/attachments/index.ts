@@ -19,7 +19,7 @@ import {
 } from '../../protocol/attachments/limits.ts'
 import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/service.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { payerOf } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
 import type { MetricsPage } from '../core/metrics/prometheus.ts'
 import { refuse } from '../core/refusal.ts'
@@ -32,7 +32,7 @@ interface Bindings extends Env {
 }
 
 const attachmentPath = {
-  attachment: s.described("The attachment's id", s.base64urlOf(ATTACHMENT_ID_BYTES)),
+  attachment: s.described("The attachment's id", s.base64urlBytes(ATTACHMENT_ID_BYTES)),
 }
 const chunkPath = {
   ...attachmentPath,
@@ -119,7 +119,7 @@ export async function putChunk(
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }
 
-  const caller = { uploader: uploaderName(c), userId: c.get('userId'), payer: await payerOf(c) }
+  const caller = { uploader: uploaderName(c), userId: c.get('userId'), payer: await getPayer(c) }
   const result = await attachment.put({ index, sealed, size, ttlMs, ...caller })
   switch (result.kind) {
     case 'stored':

@@ -3,18 +3,18 @@
 // with the attacker.
 
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
-import { sha256Of } from './admission-context.ts'
+import { hashText } from './admission-context.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'
 import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
-import { BEARER, bearerOf, refuse } from './refusal.ts'
+import { BEARER, readBearer, refuse } from './refusal.ts'
 
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
   if (c.get('settings').ADMIN_TOKEN === undefined) {
     return refuse(c, 501, 'admin-off', 'the admin routes are disabled; set the secret ADMIN_TOKEN')
   }
 
-  const presented = bearerOf(c.req.raw)
+  const presented = readBearer(c.req.raw)
   if (presented === undefined) {
     const message = 'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>'
     return refuse(c, 401, 'admin-missing', message, BEARER)
@@ -35,7 +35,7 @@ export async function isAdminToken(c: EdgeContext, presented: string): Promise<b
   }
 
   // Hashing gives both values the same length, so the comparison does not reveal the token's.
-  return equalMacs(await sha256Of(presented), await sha256Of(expected))
+  return equalMacs(await hashText(presented), await hashText(expected))
 }
 
 /**

@@ -55,10 +55,10 @@ const subtle = crypto.subtle as unknown as Subtle
  */
 export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
-export const sha256Of = (text: string) => hash.sha256(utf8(text))
+export const hashText = (text: string) => hash.sha256(utf8(text))
 
 /** Returns what is needed to check a pass, which is less than what is needed to issue one. */
-export async function passCheck(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
+export async function getPassKeys(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
 
   let current = cached
@@ -74,7 +74,7 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   const baseBits = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
 
-  const { ring } = await passCheck(env)
+  const { ring } = await getPassKeys(env)
   return {
     ...suite,
     ring,

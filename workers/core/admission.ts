@@ -13,10 +13,10 @@ import {
   type IssuedPass,
   PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
-import { audienceOf, socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
+import { hashAudience, roomSocketBinding } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { sessionOf } from '../../protocol/core/identity/keys.ts'
+import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import {
   offeredJoin,
   offeredPass,
@@ -24,11 +24,11 @@ import {
 } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
-import { admissionContext, hash, passCheck } from './admission-context.ts'
+import { admissionContext, hash, getPassKeys } from './admission-context.ts'
 import { admitNewPeer, type EdgeContext, minProofOfWorkBits } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
-import { BEARER, bearerOf, type HttpRefusal } from './refusal.ts'
+import { BEARER, readBearer, type HttpRefusal } from './refusal.ts'
 
 /**
  * An authenticated peer and the access token that it presented. The token has not been verified
@@ -166,7 +166,7 @@ export async function authenticateSocket(
     return [400, 'bad-request', 'the upgrade offers no valid join']
   }
 
-  const session = await sessionOf(hash, join.peer, join.session)
+  const session = await deriveSessionId(hash, join.peer, join.session)
   c.set('join', { ...join, session })
 
   // A new client sends its pass request in place of a pass, which saves it a round trip.
@@ -175,7 +175,7 @@ export async function authenticateSocket(
     return authenticate(c, pass, token, join.peer)
   }
 
-  const issued = await issueFirstPass(c, pass, socketOfRoom(room, session))
+  const issued = await issueFirstPass(c, pass, roomSocketBinding(room, session))
   if (typeof issued !== 'string') {
     return issued
   }
@@ -222,7 +222,7 @@ export async function authenticateRequest(
   c: EdgeContext,
   owner: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const presented = bearerOf(c.req.raw)
+  const presented = readBearer(c.req.raw)
   if (presented === undefined) {
     return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
   }
@@ -237,7 +237,7 @@ async function authenticate(
   token: string | undefined,
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const { ring } = await passCheck(c.env)
+  const { ring } = await getPassKeys(c.env)
   const expected = { network: c.get('network'), subject }
   const pass = await checkPass(hash, ring, presented, expected, Date.now())
 
@@ -249,5 +249,5 @@ async function authenticate(
  * be bound to that hash.
  */
 export function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
-  return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
+  return hashAudience(hash, new URL(c.req.url).origin, c.get('network'))
 }

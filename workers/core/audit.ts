@@ -17,11 +17,11 @@ import {
   type AuditDetails,
   type AuditService,
 } from '../../protocol/core/edge/audit.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
-import { addressOf } from './middleware/client-address.ts'
+import { getClientAddress } from './middleware/client-address.ts'
 import * as s from './schema.ts'
 
 /** The audit entries of write requests that are still being handled. */
@@ -42,7 +42,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const entry = {
     action: `${c.req.method} ${routePath(c)}`,
     details,
-    address: addressOf(c.req.raw) ?? null,
+    address: getClientAddress(c.req.raw) ?? null,
   }
 
   const isRead = c.req.method === 'GET' || c.req.method === 'HEAD'
@@ -77,7 +77,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
  * log, so in that case the entry goes to the Worker's log instead.
  */
 function logInsteadOfStoring(entry: object, error: unknown): void {
-  if (quotaProblemOf(error) === undefined) {
+  if (findQuotaProblem(error) === undefined) {
     throw error
   }
 

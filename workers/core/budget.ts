@@ -15,13 +15,13 @@ const ACCOUNTS_PER_RANGE = 8
  * the client's address if there is none. The hash is keyed, so an attacker cannot choose a user id
  * or address range that shares someone else's budget.
  */
-export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
-  const payer = await payerOfRequest(c.req.raw, c.env, userId)
+export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
+  const payer = await getRequestPayer(c.req.raw, c.env, userId)
   // The reserve lets a user recover from a theft even after the thief has used up the budget.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
-export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
+export async function getRequestPayer(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
   if (address === undefined) {
     return undefined
@@ -63,7 +63,7 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
  * the error `quota`.
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
-  await new Budget(c.env, Date.now).pay(await payerOf(c), cost)
+  await new Budget(c.env, Date.now).pay(await getPayer(c), cost)
 }
 
 /**
@@ -77,7 +77,7 @@ export async function paidWrite<Result>(
   hasStored: (result: Result) => boolean,
 ): Promise<Result> {
   const budget = new Budget(c.env, Date.now)
-  const payer = await payerOf(c)
+  const payer = await getPayer(c)
   await budget.pay(payer, cost)
 
   const result = await write()

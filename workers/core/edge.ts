@@ -14,7 +14,7 @@ import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { memoized, problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { markLocal } from './access/local-requests.ts'
 import { checkAccess } from './access/route-access.ts'
@@ -218,7 +218,7 @@ function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
 
 /** Turns an error that a handler threw into a refusal. Unexpected errors reveal no details. */
 function errorResponse(error: Error, c: EdgeContext): Response {
-  const quota = quotaProblemOf(error)
+  const quota = findQuotaProblem(error)
   if (quota !== undefined) {
     return refuse(c, 429, 'quota', quota, {
       retryAfterMs: untilTomorrowMs(Date.now()),

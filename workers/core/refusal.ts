@@ -107,7 +107,7 @@ function toSocketCode(code: string): RefusalCode {
 export const BEARER: RefusalOptions = { headers: { 'WWW-Authenticate': 'Bearer' } }
 
 /** Returns the credentials in a request's `Authorization: Bearer` header. */
-export function bearerOf(request: Request): string | undefined {
+export function readBearer(request: Request): string | undefined {
   return /^Bearer (\S.*)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
 }
 
@@ -124,7 +124,7 @@ interface RefusedUpgrade {
 const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
 
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
-export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)?.code
+export const getSocketRefusalCode = (response: Response) => refusedUpgrades.get(response)?.code
 export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server
 
 /**

@@ -7,7 +7,7 @@ import type { Region } from '../../protocol/core/edge/regions.ts'
  * Returns what Cloudflare knows about the client, such as its country. On a local edge, the result
  * may be empty.
  */
-export const cfOf = (request: Request) =>
+export const getCfProperties = (request: Request) =>
   (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
 
 interface Continent {
@@ -28,8 +28,8 @@ const CONTINENTS: Readonly<Record<string, Continent>> = {
 }
 
 /** Returns '' if the region is unknown. */
-export function regionOf(request: Request): Region | '' {
-  const cf = cfOf(request)
+export function getRequestRegion(request: Request): Region | '' {
+  const cf = getCfProperties(request)
   const continent = CONTINENTS[String(cf.continent)]
   if (continent === undefined) {
     return ''

@@ -115,7 +115,7 @@ export const base64url = text({ pattern: '^[\\w-]*$' })
  * A base64url string that encodes exactly `bytes` bytes. The unused bits of the last character must
  * be zero, so that each value has only one encoding.
  */
-export function base64urlOf(bytes: number): Schema<string> {
+export function base64urlBytes(bytes: number): Schema<string> {
   const fullCharacters = Math.floor((bytes * 4) / 3)
   // One or two leftover bytes end in a character of which only two or four bits are used.
   const lastCharacter = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]

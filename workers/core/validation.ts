@@ -72,7 +72,7 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
  * A request without a Content-Type counts as binary, because browsers can send such a request
  * cross-origin without a preflight.
  */
-export const mediaTypeOf = (c: EdgeContext) =>
+export const getMediaType = (c: EdgeContext) =>
   c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
 
 /**
@@ -91,7 +91,7 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   // Routes that do not declare status 415 accept any content type, so that browsers can call them
   // without a preflight request.
   const checksMediaType = 415 in errors
-  if (checksMediaType && !types.includes(mediaTypeOf(c))) {
+  if (checksMediaType && !types.includes(getMediaType(c))) {
     const message = `the Content-Type must be ${types.join(' or ')}`
     return refuse(c, 415, 'unsupported-media-type', message)
   }

@@ -24,7 +24,7 @@ import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { issuePass } from './admission.ts'
-import { passCheck } from './admission-context.ts'
+import { getPassKeys } from './admission-context.ts'
 import { admitNewPeer, type Edge, type EdgeContext, type EdgeFeature, type Env } from './feature.ts'
 import { resetCounters } from './metrics/counters.ts'
 import { logFailure } from './metrics/log.ts'
@@ -79,7 +79,7 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
   const standIns = Object.fromEntries(bindings.map((name) => [name, STAND_IN_NAMESPACE]))
   const env = { ...SETTINGS, ...standIns } as unknown as Env
-  const { hash, ring } = await passCheck(env)
+  const { hash, ring } = await getPassKeys(env)
 
   const ids = { peer: zeros(32), session: zeros(SESSION_BYTES) }
   const join = {
@@ -141,6 +141,6 @@ async function cacheSettings(): Promise<void> {
 
   // A generated secret is stored in an object, which only a request may call.
   if (env.PASS_SECRET) {
-    await passCheck(env)
+    await getPassKeys(env)
   }
 }

@@ -20,9 +20,9 @@ import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types
 import { hash } from '../core/admission-context.ts'
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
-import { regionOf } from '../core/region.ts'
+import { getRequestRegion } from '../core/region.ts'
 import * as s from '../core/schema.ts'
-import { mediaTypeOf } from '../core/validation.ts'
+import { getMediaType } from '../core/validation.ts'
 import { type ParsedKey, parseKey } from './record-keys.ts'
 import { handleRequest } from './verified-requests.ts'
 
@@ -219,7 +219,7 @@ function withKey(
 async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
   const body = c.get('bytes')
   // A signed record arrives complete. A bare value gets its record header here.
-  const record = mediaTypeOf(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
+  const record = getMediaType(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
   if (record === undefined) {
     return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
   }
@@ -323,7 +323,7 @@ async function provide(c: EdgeContext, parsed: ParsedKey | undefined): Promise<R
 
 async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
-  const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
+  const near = (c.req.query('near') as Region | undefined) ?? getRequestRegion(c.req.raw)
   const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
   if (answer.kind !== 'providers') {
     return refuseAnswer(c, answer)

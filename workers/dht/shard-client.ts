@@ -2,7 +2,7 @@
 // isolate caches the shard tree, and learns about new splits from redirects.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { shardObjectName } from '../../protocol/dht/key-space.ts'
@@ -16,9 +16,9 @@ import {
 } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
-import { paidWrite, payerOf } from '../core/budget.ts'
+import { paidWrite, getPayer } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
-import { regionOf } from '../core/region.ts'
+import { getRequestRegion } from '../core/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
@@ -52,7 +52,7 @@ export function queryShards(
   c: EdgeContext,
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const sites = nearestFirst(readSites(c.env as Bindings), regionOf(c.req.raw))
+  const sites = nearestFirst(readSites(c.env as Bindings), getRequestRegion(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
 
@@ -136,7 +136,7 @@ async function callShard(
   const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
   const name = shardObjectName(c.get('network'), shard, region)
   const execute = async (requests: readonly ShardRequest[]) =>
-    (c.env as Bindings).SHARDS.getByName(name, options).execute(requests, await payerOf(c))
+    (c.env as Bindings).SHARDS.getByName(name, options).execute(requests, await getPayer(c))
 
   try {
     const [request] = requests
@@ -152,7 +152,7 @@ async function callShard(
 
     return answers
   } catch (error) {
-    if (quotaProblemOf(error) !== undefined) {
+    if (findQuotaProblem(error) !== undefined) {
       throw error
     }
 

@@ -11,7 +11,7 @@ import { refusal } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
-import { regionOf } from '../core/region.ts'
+import { getRequestRegion } from '../core/region.ts'
 import { queryShards } from './shard-client.ts'
 import { cacheValue, readCachedValue } from './value-cache.ts'
 
@@ -60,7 +60,7 @@ export async function handleRequest(
  * the quota, and the region overrides the region that the writer claims.
  */
 export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
-  const region = regionOf(c.req.raw)
+  const region = getRequestRegion(c.req.raw)
   if (request.kind === 'provide' && region !== '') {
     return { ...request, head: { ...request.head, region } }
   }

@@ -34,7 +34,7 @@ interface DocumentAddressing extends Required<Pick<Route, 'access' | 'path' | 'q
 }
 
 const headers = {
-  [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlOf(SIZES.hash)),
+  [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlBytes(SIZES.hash)),
 }
 
 /** Restoring an attachment pays for its header, alarm and listing, and for detaching it again. */

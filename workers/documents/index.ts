@@ -11,7 +11,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { sessionOf } from '../../protocol/core/identity/keys.ts'
+import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -21,7 +21,7 @@ import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/docume
 import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
 import { hash } from '../core/admission-context.ts'
-import { payerOf } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
@@ -46,7 +46,7 @@ declare module '../core/feature.ts' {
 }
 
 const path = {
-  id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
+  id: s.described("The document's id", s.base64urlBytes(SIZES.hash)),
 }
 const query = { network: s.networkName }
 const roomOfDocument = s.described("The room's name, if this is a room's document", s.roomName)
@@ -165,7 +165,7 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   const secret = join?.session ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
 
-  return toBase64url(await sessionOf(hash, c.get('pass').subject, secret))
+  return toBase64url(await deriveSessionId(hash, c.get('pass').subject, secret))
 }
 
 /**
@@ -213,7 +213,7 @@ async function putShare(c: EdgeContext): Promise<Response> {
 
   const inbox = getLog(c, await deriveCatalogueId(recipient))
   const share = { document: c.req.param('id') ?? '', sender, sealed, atMs: Date.now() }
-  const isStored = await inbox.putShare(share, await payerOf(c))
+  const isStored = await inbox.putShare(share, await getPayer(c))
   if (!isStored) {
     const message = 'this user has too many shared documents that they have not opened'
     return refuse(c, 409, 'mailbox-full', message)

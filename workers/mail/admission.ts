@@ -91,7 +91,7 @@ export const mailboxQuery = {
 const OWNER_HEADERS = {
   [DEVICE_KEY_HEADER]: s.described(
     "The secret whose SHA-256 is the device's id. A user's own requests need it",
-    s.base64urlOf(32),
+    s.base64urlBytes(32),
   ),
 }
 

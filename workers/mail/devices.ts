@@ -16,10 +16,10 @@ import {
   type ListedDevice,
   mailboxObjectName,
 } from '../../protocol/mail/mailbox/devices.ts'
-import { payerOf } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { type DeviceStore, issuedAtMs, refusalOf } from '../users/index.ts'
+import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
 import type { Bindings, MailboxStub } from './admission.ts'
 
 function mailbox(c: EdgeContext, owner: PeerId, slot = 0) {
@@ -32,7 +32,7 @@ const encodeAnnouncement = (replacement: Replacement) =>
 
 /** Finds a slot for a device, and cleans up after the device that had the slot before. */
 async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Admission> {
-  const payer = await payerOf(c)
+  const payer = await getPayer(c)
   const request = {
     id,
     name: deviceName(c.req.header('User-Agent') ?? ''),
@@ -97,7 +97,7 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 
   const admission = await addDevice(c, owner, device)
   if (admission.kind === 'refused') {
-    return refuse(c, ...refusalOf(admission.reason))
+    return refuse(c, ...userRefusal(admission.reason))
   }
 
   const { roster, slot } = admission

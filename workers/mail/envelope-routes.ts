@@ -9,7 +9,7 @@ import {
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
-import { payerOf } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
@@ -193,7 +193,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     await proofOfWorkAudience(c),
     c.get('bytes'),
     await addressTag(c.req.raw, c.env),
-    await payerOf(c),
+    await getPayer(c),
     isFromBackend(c),
   )
 
@@ -224,7 +224,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   }
 
   const cursorBytes = cursor === undefined ? undefined : decodeOrEmpty(cursor)
-  const page = await stub.page(cursorBytes, limit, await payerOf(c))
+  const page = await stub.page(cursorBytes, limit, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; use the cursor of the previous page, or none to start over'
     return refuse(c, 400, 'malformed', problem)
@@ -259,7 +259,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   }
 
   if (c.req.query('unreadable')) {
-    await addressedMailbox(c).stub.noteUnreadable(ids.map(toBase64url), await payerOf(c))
+    await addressedMailbox(c).stub.noteUnreadable(ids.map(toBase64url), await getPayer(c))
   }
 
   const deleted = await stub.deleteEnvelopes(ids)

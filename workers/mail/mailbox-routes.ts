@@ -32,7 +32,7 @@ import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
-import { paidWrite, payerOf } from '../core/budget.ts'
+import { paidWrite, getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-limit.ts'
@@ -90,7 +90,7 @@ const AccessRulesBody = s.object(
   {
     keys: s.described(
       'Access keys. A sender with one of these needs no proof of work',
-      s.list(s.base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
+      s.list(s.base64urlBytes(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
     ),
     strangers: s.described('Whether other senders may write with a proof of work', s.flag),
   },
@@ -270,7 +270,7 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
     return refuseUnknownDevice(c)
   }
 
-  return c.json({ oneTime: await stub.publish(body, await payerOf(c)) })
+  return c.json({ oneTime: await stub.publish(body, await getPayer(c)) })
 }
 
 /**
@@ -351,7 +351,7 @@ async function setAccess(c: EdgeContext): Promise<Response> {
   }
 
   const rules = { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }
-  await device.stub.setAccess(rules, await payerOf(c))
+  await device.stub.setAccess(rules, await getPayer(c))
 
   return c.body(null, 204)
 }

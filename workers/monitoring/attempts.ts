@@ -15,11 +15,11 @@ import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
-import { payerOf } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
+import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
-import { cfOf } from '../core/region.ts'
+import { getCfProperties } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 
@@ -41,8 +41,8 @@ const MAC_BYTES = 12
 
 /** Returns undefined if the platform provides no location for the request. */
 async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
-  const provider = cfOf(c.req.raw).asn
-  const address = addressOf(c.req.raw)
+  const provider = getCfProperties(c.req.raw).asn
+  const address = getClientAddress(c.req.raw)
   if (typeof provider !== 'number' || address === undefined) {
     return undefined
   }
@@ -153,7 +153,7 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
 
   const ownOrigin = await getOrigin(c)
   if (ownOrigin !== undefined && reportPeriodMs(c.env) > 0) {
-    const payer = await payerOf(c)
+    const payer = await getPayer(c)
     const { waiting } = directAttempts
 
     // Reports from a single address prefix must not be able to fill the buffer.

@@ -13,13 +13,13 @@ import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
-import { payerOfRequest } from '../core/budget.ts'
+import { getRequestPayer } from '../core/budget.ts'
 import type { Env, Exchange } from '../core/feature.ts'
 import { unreported } from '../core/metrics/counters.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { failedRouteOf } from '../core/metrics/middleware.ts'
+import { getFailedRoute } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
-import { cfOf, regionOf } from '../core/region.ts'
+import { getCfProperties, getRequestRegion } from '../core/region.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
@@ -55,8 +55,8 @@ export function raiseAlert(
 /** Counts a response, and schedules a report unless one is pending. */
 export function countExchange({ request, response, env, context }: Exchange): void {
   const { counts } = unreported
-  const region = regionOf(request) || 'unknown'
-  const failedRoute = failedRouteOf(request)
+  const region = getRequestRegion(request) || 'unknown'
+  const failedRoute = getFailedRoute(request)
   addMetric(counts, `requests ${region}`)
 
   if (failedRoute !== undefined || response.status === 503) {
@@ -68,7 +68,7 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   // requests does not skew the result.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
-    const { clientTcpRtt, clientQuicRtt } = cfOf(request)
+    const { clientTcpRtt, clientQuicRtt } = getCfProperties(request)
     const rttMs = clientTcpRtt || clientQuicRtt
     if (typeof rttMs === 'number') {
       addRoundTrip(counts, 'edgeRtt', region, rttMs)
@@ -94,7 +94,7 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   const flush = async () => {
     // The report is charged to the request that scheduled it. Determining that request's payer
     // fails only if the edge's settings are invalid.
-    const payer = await payerOfRequest(request, env).catch(() => NOBODY)
+    const payer = await getRequestPayer(request, env).catch(() => NOBODY)
 
     // An operator's request may have sent the report early.
     if (flushAtMs === atMs) {

@@ -8,7 +8,7 @@ import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token
 import { recordAdminRequest } from '../core/audit.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { bearerOf } from '../core/refusal.ts'
+import { readBearer } from '../core/refusal.ts'
 import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
@@ -54,7 +54,7 @@ export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
  * `open`.
  */
 export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
-  const token = bearerOf(c.req.raw)
+  const token = readBearer(c.req.raw)
   if (token === undefined || !(await isAdminToken(c, token))) {
     return false
   }

@@ -33,10 +33,10 @@ import {
 } from '../../protocol/private/frames.ts'
 import { HOP_USERS_MAX, MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import { PRIVATE_SETTINGS } from '../../protocol/private/settings.ts'
-import { passCheck } from '../core/admission-context.ts'
-import { paidWrite, pay, payerOf } from '../core/budget.ts'
+import { getPassKeys } from '../core/admission-context.ts'
+import { paidWrite, pay, getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, Routes } from '../core/feature.ts'
-import { addressOf } from '../core/middleware/client-address.ts'
+import { getClientAddress } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
@@ -52,7 +52,7 @@ const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
 const layer = s.oneOf(LAYERS)
 const signedKey = s.described(
   'A signed key (protocol/private/crypto/hop-record.ts)',
-  s.base64urlOf(HOP_RECORD_BYTES),
+  s.base64urlBytes(HOP_RECORD_BYTES),
 )
 const ListedHop = s.object(
   {
@@ -143,7 +143,7 @@ async function renewHop(c: EdgeContext): Promise<Response> {
   const application = c.get('body') as HopApplication
 
   // In local development, the platform reports the same made-up location for every caller.
-  const isLocal = addressOf(c.req.raw) === undefined
+  const isLocal = getClientAddress(c.req.raw) === undefined
   const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
   const location = isLocal ? undefined : cf
   const { asn, country } = location ?? {}
@@ -171,18 +171,18 @@ const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 const SyncRequest = s.object({
   salt: s.described(
     'Identifies the mailbox, together with the id of the caller',
-    s.base64urlOf(MAILBOX_SALT_BYTES),
+    s.base64urlBytes(MAILBOX_SALT_BYTES),
   ),
   accessKey: s.optional(
     s.described(
       'Opens the mailbox to senders that have this key, and to nobody else',
-      s.base64urlOf(SIZES.hash),
+      s.base64urlBytes(SIZES.hash),
     ),
   ),
   cursor: s.optional(s.base64url),
   handled: s.described(
     'Ids of envelopes to delete',
-    s.list(s.base64urlOf(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
+    s.list(s.base64urlBytes(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
   ),
 })
 const Page = s.object({
@@ -242,7 +242,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
     new Uint8Array(SIZES.hash),
     joinPutBatch([put]),
     undefined,
-    await payerOf(c),
+    await getPayer(c),
   )
 
   const [stored] = result.ok ? result.stored : []
@@ -253,7 +253,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
 
   if (isStored) {
-    const { hash } = await passCheck(c.env)
+    const { hash } = await getPassKeys(c.env)
     await pay(c, HOP_ENTRY_COST)
 
     const hop = peerIdText(c.get('pass').subject)
@@ -272,11 +272,11 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   const accessKey = decoded(request.accessKey)
   const handled = request.handled.map(decoded)
 
-  const { hash } = await passCheck(c.env)
+  const { hash } = await getPassKeys(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
 
   if (request.accessKey !== undefined) {
-    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await payerOf(c))
+    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await getPayer(c))
   }
 
   if (handled.length > 0) {
@@ -284,7 +284,7 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   }
 
   const cursor = request.cursor === undefined ? undefined : decoded(request.cursor)
-  const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await payerOf(c))
+  const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; pass the cursor of the previous response, or none'
     return refuse(c, 400, 'malformed', problem)

@@ -12,8 +12,8 @@ const userId = s.optional(s.text({ maxLength: 512 }))
 const room = s.optional(s.roomName)
 const cursor = s.optional(s.text({ maxLength: 1_024 }))
 const address = {
-  id: s.base64urlOf(ATTACHMENT_ID_BYTES),
-  document: s.optional(s.base64urlOf(SIZES.hash)),
+  id: s.base64urlBytes(ATTACHMENT_ID_BYTES),
+  document: s.optional(s.base64urlBytes(SIZES.hash)),
   room,
 }
 

@@ -6,7 +6,7 @@ import {
   type JobInput,
   type JobName,
   type JobResult,
-  resultOf,
+  decodeJobResult,
 } from '../../protocol/server/jobs.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 
@@ -29,5 +29,5 @@ export async function runJob<Name extends JobName>(
   name: Name,
   input: JobInput<Name>,
 ): Promise<JobResult<Name>> {
-  return resultOf<Name>(await forwardJob(c, encodeJob({ name, input })))
+  return decodeJobResult<Name>(await forwardJob(c, encodeJob({ name, input })))
 }

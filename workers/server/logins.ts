@@ -9,7 +9,7 @@
 import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { revokeAccess, shardOf } from '../users/index.ts'
+import { revokeAccess, getUserShard } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
 const BODY_BYTES_MAX = 4_096
@@ -89,7 +89,7 @@ export const loginRoutes: Routes = {
 
 async function decideVisit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = c.get('body') as Visit & { userId: string }
-  const outcome = await shardOf(c, userId).visit(userId, visit)
+  const outcome = await getUserShard(c, userId).visit(userId, visit)
 
   // A replacement begins by ending the other logins, so that a thief cannot disturb it.
   if (outcome.kind === 'admitted' && visit.wantsReplacement) {
@@ -106,7 +106,7 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
 
 async function checkLogin(c: EdgeContext): Promise<Response> {
   const { userId, loggedInAtMs } = c.get('body') as s.TypeOf<typeof LoginBody>
-  const logins = await shardOf(c, userId).logins(userId)
+  const logins = await getUserShard(c, userId).logins(userId)
 
   return c.json({ hasEnded: hasEnded(logins, loggedInAtMs) })
 }
@@ -124,7 +124,7 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
 
   // The logins cannot be ended if the application does not date them. The tokens are revoked
   // anyway, including those from this very millisecond.
-  const hasEnded = await shardOf(c, userId).endAllLogins(userId, loginsUntilMs)
+  const hasEnded = await getUserShard(c, userId).endAllLogins(userId, loginsUntilMs)
   await revokeAccess(c, {
     userId,
     reason: 'signed-out-everywhere',

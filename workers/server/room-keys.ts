@@ -33,7 +33,7 @@ const COSTS = {
   rotation: { rows: 24, bytes: 32 * KIB, retentionDays: RETENTION_DAYS_MAX },
 }
 
-const hash = s.base64urlOf(SIZES.hash)
+const hash = s.base64urlBytes(SIZES.hash)
 const keyName = { generation: hash, role: s.oneOf(GROUP_ROLES) }
 
 export const roomKeyRoute: Route = {

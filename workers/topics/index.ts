@@ -21,7 +21,7 @@ import {
 import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/types.ts'
 import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
-import { regionOf } from '../core/region.ts'
+import { getRequestRegion } from '../core/region.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 
@@ -140,7 +140,7 @@ function subscribe(c: EdgeContext): Promise<Response> {
   return joinTree(c, readTopic(c), {
     peer: peerIdText(join.peer),
     connectionId: toBase64url(join.session),
-    region: regionOf(c.req.raw),
+    region: getRequestRegion(c.req.raw),
     pass: c.get('newPass') ?? '',
   })
 }

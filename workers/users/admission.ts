@@ -45,12 +45,12 @@ const ERRORS = {
 
 export type UserRefusal = keyof typeof ERRORS
 
-export function refusalOf(code: UserRefusal): HttpRefusal {
+export function userRefusal(code: UserRefusal): HttpRefusal {
   const { status, detail } = ERRORS[code]
   return [status, code, detail, { detail }]
 }
 
-export function shardOf(c: EdgeContext, key: string) {
+export function getUserShard(c: EdgeContext, key: string) {
   return directoryShard(c.env, c.get('network'), key)
 }
 
@@ -138,7 +138,7 @@ export async function admitUser(
 
   let standing: UserStanding | undefined
   if (userId !== undefined) {
-    standing = await readCached(c, standings, userId, () => shardOf(c, userId).standing(userId))
+    standing = await readCached(c, standings, userId, () => getUserShard(c, userId).standing(userId))
   }
 
   // The identity usually belongs to the token's user, which saves a second lookup.
@@ -148,11 +148,11 @@ export async function admitUser(
   }
 
   if (owner !== undefined && owner.id !== id) {
-    return refusalOf('identity-replaced')
+    return userRefusal('identity-replaced')
   }
 
   if (owner !== undefined && owner.userId !== userId) {
-    return refusalOf('identity-foreign')
+    return userRefusal('identity-foreign')
   }
 
   // A guest has no user whose tokens could have been revoked.
@@ -162,7 +162,7 @@ export async function admitUser(
 
   const grant = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: access.loggedInAt?.getTime() }
   if (isRevoked(grant, standing)) {
-    return refusalOf('token-expired')
+    return userRefusal('token-expired')
   }
 
   c.set('grant', grant)

@@ -12,8 +12,8 @@ import {
   callerId,
   callerMayReplace,
   issuedAtMs,
-  refusalOf,
-  shardOf,
+  userRefusal,
+  getUserShard,
   type UserRefusal,
 } from './admission.ts'
 import { restoreAllowances, revokeAccess } from './revocation.ts'
@@ -73,9 +73,9 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   const store = findDeviceStore(c)
 
   // Only a token that is recent, and newer than the last revocation, may remove a device.
-  const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
+  const entry = userId === undefined ? undefined : await getUserShard(c, userId).entry(userId)
   if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs)) {
-    return refuse(c, ...refusalOf('token-stale'))
+    return refuse(c, ...userRefusal('token-stale'))
   }
 
   const devices = await store?.list(c, identity)

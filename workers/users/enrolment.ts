@@ -23,8 +23,8 @@ import {
   callerMayReplace,
   invalidateCachedUser,
   issuedAtMs,
-  refusalOf,
-  shardOf,
+  userRefusal,
+  getUserShard,
 } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 import { revokeAccess } from './revocation.ts'
@@ -53,9 +53,9 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
   }
 
   // The request was admitted through a cache, but a revoked thief must not touch the reserve.
-  const standing = await shardOf(c, userId).standing(userId)
+  const standing = await getUserShard(c, userId).standing(userId)
   if (isRevoked(applicant, standing)) {
-    return refuse(c, ...refusalOf('token-expired'))
+    return refuse(c, ...userRefusal('token-expired'))
   }
 
   const before = standing.entry
@@ -70,16 +70,16 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     await pay(c, entryCost(c.get('bytes').length))
 
     // The identity's shard records its user first, so that two users cannot enrol the same one.
-    const claimant = await shardOf(c, id).claim(id, userId, request.keys)
+    const claimant = await getUserShard(c, id).claim(id, userId, request.keys)
     if (claimant !== userId) {
-      return refuse(c, ...refusalOf('identity-foreign'))
+      return refuse(c, ...userRefusal('identity-foreign'))
     }
 
-    entry = await shardOf(c, userId).enrol(applicant, request)
+    entry = await getUserShard(c, userId).enrol(applicant, request)
   }
 
   if (isEnrolRefusal(entry)) {
-    return refuse(c, ...refusalOf(entry))
+    return refuse(c, ...userRefusal(entry))
   }
 
   const isNewIdentity = before?.id !== id
@@ -104,7 +104,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
 
   const refusal = await devices?.add(c, id, request.device)
   if (refusal !== undefined) {
-    return refuse(c, ...refusalOf(refusal))
+    return refuse(c, ...userRefusal(refusal))
   }
 
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
@@ -119,10 +119,10 @@ export async function enrolWithoutDevice(
   { userId, id, keys }: { readonly userId: string; readonly id: PeerId; readonly keys: string },
 ): Promise<void> {
   await findDeviceStore(c)?.prepare(c, id)
-  await shardOf(c, id).claim(id, userId, keys)
+  await getUserShard(c, id).claim(id, userId, keys)
 
   const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
-  await shardOf(c, userId).enrol(applicant, { device: id, replaces: [] })
+  await getUserShard(c, userId).enrol(applicant, { device: id, replaces: [] })
   invalidateCachedUser(c, userId, [id])
 }
 
@@ -133,12 +133,12 @@ export async function enrolWithoutDevice(
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   const access = c.get('access')
   const mayMail = access !== undefined && (access.rights?.includes('mail') ?? true)
-  if (!mayMail || (await shardOf(c, id).isGuest(id))) {
+  if (!mayMail || (await getUserShard(c, id).isGuest(id))) {
     return
   }
 
   await pay(c, entryCost(0))
-  await shardOf(c, id).addGuest(id)
+  await getUserShard(c, id).addGuest(id)
 }
 
 /** A device's id is the hash of the secret key that it presents. */

@@ -15,7 +15,7 @@ import { enrolCaller } from './enrolment.ts'
 import { findUser } from './lookup.ts'
 import { vouch } from './vouchers.ts'
 
-export { invalidateCachedUser, issuedAtMs, refusalOf, shardOf } from './admission.ts'
+export { invalidateCachedUser, issuedAtMs, userRefusal, getUserShard } from './admission.ts'
 export type { DeviceStore } from './devices.ts'
 export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'
@@ -67,7 +67,7 @@ const routes: Routes = {
     headers: {
       [DEVICE_KEY_HEADER]: s.described(
         "The secret whose SHA-256 is the device's id",
-        s.base64urlOf(32),
+        s.base64urlBytes(32),
       ),
     },
     body: s.json(

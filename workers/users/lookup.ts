@@ -5,7 +5,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { allowedLookups } from '../../protocol/users/directory.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { findOwnerEntry, shardOf } from './admission.ts'
+import { findOwnerEntry, getUserShard } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 
 export async function findUser(c: EdgeContext): Promise<Response> {
@@ -31,12 +31,12 @@ export async function findUser(c: EdgeContext): Promise<Response> {
 
   // This form asks only for the public keys that an identity has published.
   if (keysOf !== undefined) {
-    return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
+    return c.json({ keys: await getUserShard(c, keysOf).keysOf(keysOf as PeerId) })
   }
 
   const entry =
     peer === undefined
-      ? await shardOf(c, userId).entry(userId)
+      ? await getUserShard(c, userId).entry(userId)
       : await findOwnerEntry(c, peer as PeerId)
   const deviceId = entry && withDevice ? await findLastSeenDevice(c, entry.id) : undefined
 
@@ -47,7 +47,7 @@ export async function findUser(c: EdgeContext): Promise<Response> {
 
   // A peer without a user is either a guest, whose token names none, or has not enrolled yet.
   if (peer !== undefined && entry === undefined) {
-    return c.json({ isGuest: await shardOf(c, peer).isGuest(peer as PeerId) })
+    return c.json({ isGuest: await getUserShard(c, peer).isGuest(peer as PeerId) })
   }
 
   return c.json({
@@ -66,5 +66,5 @@ async function findLastSeenDevice(c: EdgeContext, identity: PeerId): Promise<str
 }
 
 export async function isEnrolled(c: EdgeContext, userId: string): Promise<boolean> {
-  return (await shardOf(c, userId).entry(userId)) !== undefined
+  return (await getUserShard(c, userId).entry(userId)) !== undefined
 }

@@ -7,7 +7,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { Unavailable } from '../core/refusal.ts'
-import { invalidateCachedUser, shardOf } from './admission.ts'
+import { invalidateCachedUser, getUserShard } from './admission.ts'
 
 export interface Revocation {
   readonly userId: string
@@ -55,15 +55,15 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 
   // The login ends first, or it could get a newer token in between.
   if (loggedInAtMs !== undefined) {
-    await shardOf(c, userId).endLogin(userId, loggedInAtMs)
+    await getUserShard(c, userId).endLogin(userId, loggedInAtMs)
   }
 
   // A sign-out deletes the device's key, and after a replacement the entry has the new one.
   const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
-  await shardOf(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
+  await getUserShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
-  const unreachedObjects = await shardOf(c, userId).recheckSockets(userId)
+  const unreachedObjects = await getUserShard(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
   // Only these two reasons restore the user's allowances, because a thief can cause the others at
@@ -96,7 +96,7 @@ export async function restoreAllowances(
   const payer = await payerOfUser(c.env, userId)
   await budget.refillReserve(payer, refill)
 
-  const entry = await shardOf(c, userId).entry(userId)
+  const entry = await getUserShard(c, userId).entry(userId)
   if (entry !== undefined) {
     await Promise.all(c.get('features').map(({ pardon }) => pardon?.(c, parsePeerId(entry.id))))
   }

@@ -6,10 +6,10 @@ import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
-import { paidWrite, payerOf } from '../core/budget.ts'
+import { paidWrite, getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { callerId, shardOf } from './admission.ts'
+import { callerId, getUserShard } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 
 export async function vouch(c: EdgeContext): Promise<Response> {
@@ -29,9 +29,9 @@ export async function vouch(c: EdgeContext): Promise<Response> {
 
   // The voucher counts against the sponsor, and against its address or user. The storage budget is
   // charged only if the quota allows one.
-  const payer = await payerOf(c)
+  const payer = await getPayer(c)
   const accounts = [sponsor, `payer ${payer ?? sponsor}`]
-  const takeVoucher = () => shardOf(c, 'vouchers').takeVoucher(accounts, quota)
+  const takeVoucher = () => getUserShard(c, 'vouchers').takeVoucher(accounts, quota)
   const isWithinQuota = await paidWrite(c, VOUCHER_COST, takeVoucher, (wasTaken) => wasTaken)
   if (!isWithinQuota) {
     return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")

@@ -8,14 +8,14 @@ import { request as httpRequest } from 'node:http'
 import { request as httpsRequest } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import type { Edge } from '../../../client/core/edge/edge.ts'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { connect, type Waypost } from '../../../client/index.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
+import { accessMac, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
 import { AdminApi, tokenOption, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
@@ -100,7 +100,7 @@ class DrillData {
 
       this.#mailboxes.push({
         host,
-        edge: clientOf(client).parts.edges.current,
+        edge: getClient(client).parts.edges.current,
         key,
         messages: new Set(),
       })
@@ -179,7 +179,7 @@ class DrillData {
     const envelope = randomBytes(MESSAGE_BYTES)
     const digest = sha256(envelope)
 
-    const day = dayOf(Date.now())
+    const day = utcDayNumber(Date.now())
     const mac = await accessMac(host.suite.hash, key, host.self.bytes, day, digest)
     const proof = { kind: 'access', day, mac } as const
 

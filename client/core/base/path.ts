@@ -64,7 +64,7 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
 }
 
 /** Returns the record layer's channel for one of a path's channels. */
-export function channelOf({ via }: Path, pathNumber: number, name: ChannelName): RecordChannel {
+export function selectChannel({ via }: Path, pathNumber: number, name: ChannelName): RecordChannel {
   if (via === 'relay') {
     return { path: pathNumber, lane: 0, ordered: false }
   }

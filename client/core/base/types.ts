@@ -31,7 +31,7 @@ export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean
 }
 
 /** Returns what the application sees of an endpoint: its peer id, and any user and claims. */
-export function contactOf({ id, access }: Endpoint): Contact {
+export function toContact({ id, access }: Endpoint): Contact {
   if (access === undefined) {
     return { id }
   }
@@ -43,7 +43,7 @@ export function contactOf({ id, access }: Endpoint): Contact {
  * Returns the fields of a recipient, in whichever form the application named it. At least one of
  * `id` and `userId` is set.
  */
-export function addressOf(to: To): Partial<Endpoint & Contact> {
+export function parseRecipient(to: To): Partial<Endpoint & Contact> {
   const address = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
   if (typeof (address?.id ?? address?.userId) !== 'string') {
     throw new TypeError('`to` must be a peer, its id or { userId }')
@@ -56,7 +56,7 @@ export function addressOf(to: To): Partial<Endpoint & Contact> {
  * Returns true if the endpoint belongs to the peer in `to`, or to the user if `to` names no peer.
  */
 export function belongsTo(endpoint: Endpoint, to: To): boolean {
-  const { id, userId } = addressOf(to)
+  const { id, userId } = parseRecipient(to)
   return id === undefined ? endpoint.access?.userId === userId : endpoint.id === id
 }
 

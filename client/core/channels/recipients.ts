@@ -2,7 +2,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { To } from '../api.ts'
-import { addressOf } from '../base/types.ts'
+import { parseRecipient } from '../base/types.ts'
 
 export function isList(to: To | readonly To[] | undefined): to is readonly To[] {
   return Array.isArray(to)
@@ -10,7 +10,7 @@ export function isList(to: To | readonly To[] | undefined): to is readonly To[] 
 
 /** Returns the names of a recipient's tab, peer and user, as far as it has them, in that order. */
 function namesFromNarrowest(to: To): string[] {
-  const { connectionId, id, userId } = addressOf(to)
+  const { connectionId, id, userId } = parseRecipient(to)
   const names = [connectionId, id, userId && `user ${userId}`]
   return names.filter((name) => name !== undefined)
 }

@@ -2,7 +2,7 @@
 // exactly what the doctor wants to see.
 
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
-import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import type { Platform } from './examination.ts'
 
 export const REQUEST_TIMEOUT_MS = 10_000
@@ -47,7 +47,7 @@ export async function request<Body>(
 
 function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
   // Cloudflare answers in place of the edge when the account has exceeded its plan's limits.
-  const planLimit = quotaProblemOfResponse(status, text)
+  const planLimit = findQuotaProblemInResponse(status, text)
   if (planLimit !== undefined) {
     return { failure: outOfQuota(planLimit) }
   }

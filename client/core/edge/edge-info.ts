@@ -13,7 +13,7 @@ import {
   parseIceServers,
   parsePathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
-import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import {
   DISCOVERED_EDGES_MAX,
@@ -107,7 +107,7 @@ export async function readEdgeInfo(
 
   // A refusal without Waypost's error body must come from some other server.
   const body = parseJson(text)
-  const isEdgeError = edgeErrorOf(body).message !== undefined
+  const isEdgeError = parseEdgeError(body).message !== undefined
   if (!response.ok && (isEdgeError || isTemporaryStatus(response.status))) {
     throw responseError(url, response.status, text)
   }
@@ -260,7 +260,7 @@ export interface EdgeError {
 }
 
 /** Reads the error from the parsed JSON body of an edge's response. */
-export function edgeErrorOf(body: unknown): EdgeError {
+export function parseEdgeError(body: unknown): EdgeError {
   const error = (body as { error?: Record<string, unknown> } | null)?.error
   const { code, message, retryAfterMs } = error ?? {}
 
@@ -287,9 +287,9 @@ export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
  * into `not-allowed`.
  */
 export function responseError({ origin }: URL, status: number, text: string): WaypostError {
-  const { code, message } = edgeErrorOf(parseJson(text))
+  const { code, message } = parseEdgeError(parseJson(text))
   // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
-  const quotaProblem = code === 'quota' ? message : quotaProblemOfResponse(status, text)
+  const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
   if (quotaProblem !== undefined) {
     return new WaypostError('quota', quotaProblem, { cause: 'quota' })
   }
@@ -303,12 +303,12 @@ export function responseError({ origin }: URL, status: number, text: string): Wa
   return refusalError('not-allowed', message ?? problem, { cause: code })
 }
 
-/** Like `edgeErrorOf`, but reads the body from a copy of the response. */
+/** Like `parseEdgeError`, but reads the body from a copy of the response. */
 export async function readEdgeError(response: Response): Promise<EdgeError> {
   const text = await response
     .clone()
     .text()
     .catch(() => '') // A truncated body is treated as a body without error details.
 
-  return edgeErrorOf(parseJson(text))
+  return parseEdgeError(parseJson(text))
 }

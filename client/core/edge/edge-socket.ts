@@ -10,7 +10,7 @@
 // credential for the user. A *lease* is the time for which a closed edge keeps a socket open
 // without checking the user again. An *early socket* was opened before the core had loaded.
 
-import { nameOf } from '../../../protocol/core/base/bytes.ts'
+import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
@@ -389,7 +389,7 @@ export class EdgeSocket {
 
 /** Returns undefined unless the close code is one of the edge's refusals. */
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
-  const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+  const refusal = lookUpName(REFUSAL, code - CLOSE_CODE_BASE)
   if (refusal === undefined) {
     return undefined
   }

@@ -10,10 +10,10 @@ import {
   PROOF_OF_WORK_BYTES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  audienceOf,
+  hashAudience,
   encodePassRequest,
   makeClientChallenge,
-  socketOfRoom,
+  roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -220,8 +220,8 @@ export class Edge {
     this.#challenge = undefined
 
     // The signature covers the edge, the network and the socket, so it is useless anywhere else.
-    const audience = await audienceOf(suite.hash, this.url.origin, network)
-    const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
+    const audience = await hashAudience(suite.hash, this.url.origin, network)
+    const socket = room === undefined ? undefined : roomSocketBinding(room, identity.session)
     let answer: ChallengeAnswer | undefined
 
     if (challenge) {

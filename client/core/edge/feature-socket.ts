@@ -21,7 +21,7 @@ import { watchNetwork } from '../base/page-events.ts'
 import type { Edge } from './edge.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
-import { roomErrorOf } from './socket-error.ts'
+import { toRoomError } from './socket-error.ts'
 
 export interface FeatureSocketOptions {
   /** Relative to the edge's URL, such as `v1/topics/news`. */
@@ -171,7 +171,7 @@ export class FeatureSocket {
   errorOf(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
     const name = room ?? path.slice(path.lastIndexOf('/') + 1)
-    return roomErrorOf(reason, name, this.cause, this.#socket.edge.url)
+    return toRoomError(reason, name, this.cause, this.#socket.edge.url)
   }
 
   /** Starts connecting. Later calls do nothing. */

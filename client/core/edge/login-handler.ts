@@ -26,7 +26,7 @@ export function checkAuth(auth: Auth): void {
  * Rejects with `not-allowed` if the server refuses or redirects the request, and with
  * `edge-unreachable` after any other failure, which callers take to be temporary.
  */
-export function askHandler(
+export function callLoginHandler(
   auth: Auth,
   request: LoginRequest,
   cancel?: AbortSignal,

@@ -7,7 +7,7 @@
 // The *login handler* is the application's route that says who is logged in. Its answer for a
 // logged-in user is a *grant*: the token, with the rooms and documents that it covers.
 
-import { documentOf, matches } from '../../../protocol/core/access/access.ts'
+import { parseDocumentScope, matches } from '../../../protocol/core/access/access.ts'
 import {
   type LoginGrant,
   type LoginRequest,
@@ -18,7 +18,7 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import { leaseClockMs } from '../base/clock.ts'
 import type { Login, NextSecrets } from '../identity/login.ts'
-import { type Auth, askHandler } from './login-handler.ts'
+import { type Auth, callLoginHandler } from './login-handler.ts'
 import { type TokenProvider, tokenSuffix } from './tokens.ts'
 
 /**
@@ -102,7 +102,7 @@ export class LoginSession implements Login, TokenProvider {
       return false
     }
 
-    const document = documentOf(room)
+    const document = parseDocumentScope(room)
     if (document !== undefined) {
       return matches(this.grant.documents, document)
     }
@@ -136,7 +136,7 @@ export class LoginSession implements Login, TokenProvider {
 
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
   async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
-    const answer = await askHandler(this.#auth, { ...request, userId: this.userId }, signal)
+    const answer = await callLoginHandler(this.#auth, { ...request, userId: this.userId }, signal)
     const isGrant = answer !== 'done' && answer !== 'signed-out'
     if (isGrant && answer.userId === this.userId) {
       this.#storeGrant(answer)
@@ -231,7 +231,7 @@ export class LoginSession implements Login, TokenProvider {
 
     // A login that has already ended cannot end the others, so its 401 must not count as success.
     const request = { action: 'sign-out-everywhere', userId: this.userId } as const
-    const answer = await askHandler(this.#auth, request)
+    const answer = await callLoginHandler(this.#auth, request)
     if (answer !== 'done') {
       const error = signedOutError(answer === 'signed-out' ? undefined : otherUserError())
       this.#end(error)

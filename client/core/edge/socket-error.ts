@@ -37,7 +37,7 @@ export function foreignIdentityError(): WaypostError {
  * `reason` comes from the socket's machine, and `cause` is the last error that was recorded for the
  * socket. That error is returned as it is if it says more than the reason does.
  */
-export function roomErrorOf(
+export function toRoomError(
   reason: EndReason,
   room: string,
   cause: unknown,

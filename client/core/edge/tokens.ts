@@ -14,7 +14,7 @@
 // `status().error`. The client stays open, because the user may sign in again, and may have unsent
 // work.
 
-import { documentOf, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import { parseDocumentScope, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -180,7 +180,7 @@ export class Tokens implements TokenProvider {
   }
 
   async #callSource(scope: string | undefined): Promise<string> {
-    const document = documentOf(scope)
+    const document = parseDocumentScope(scope)
     const answer =
       document === undefined ? await this.#source(scope) : await this.#source(undefined, document)
 
@@ -223,6 +223,6 @@ function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
 
 /** Returns the room or document that has its own token, or undefined for the shared token. */
 function tokenScope(room: string | undefined): string | undefined {
-  const isFeatureRoom = room !== undefined && isReservedName(room) && documentOf(room) === undefined
+  const isFeatureRoom = room !== undefined && isReservedName(room) && parseDocumentScope(room) === undefined
   return isFeatureRoom ? SHARED_SCOPE : room
 }

@@ -2,7 +2,7 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, Waypost } from '../api.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import { redeemVoucher } from '../edge/pass-request.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Login } from '../identity/login.ts'
@@ -49,7 +49,7 @@ export interface IdentityReplacement {
 }
 
 export function getAccount(host: FeatureHost): Account {
-  const client = clientOf(host.waypost)
+  const client = getClient(host.waypost)
   const { parts } = client
 
   return {
@@ -69,7 +69,7 @@ export function getAccount(host: FeatureHost): Account {
 }
 
 export function getReplacement(host: FeatureHost): IdentityReplacement {
-  const { parts } = clientOf(host.waypost)
+  const { parts } = getClient(host.waypost)
 
   return {
     former: parts.former ?? [],

@@ -2,7 +2,7 @@
 // single room uses room-access.ts instead.
 
 import { oncePer } from '../base/once-per.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, getRegistry } from './feature-registry.ts'
 import { joinedRooms, type RoomLinks } from './link-measurements.ts'
@@ -21,7 +21,7 @@ export interface ApplicationRooms {
 }
 
 export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): ApplicationRooms => {
-  const client = clientOf(host.waypost)
+  const client = getClient(host.waypost)
 
   return {
     get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
@@ -39,5 +39,5 @@ export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): Application
  * meet, and the groups of topic meshes.
  */
 export function listRoomLinks(host: FeatureHost): RoomLinks[] {
-  return joinedRooms(clientOf(host.waypost), getFeatureName(host))
+  return joinedRooms(getClient(host.waypost), getFeatureName(host))
 }

@@ -21,7 +21,7 @@ import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
 import { type Database, encryptedStorage } from '../identity/encrypted-storage.ts'
 import { openSuite } from '../identity/identity.ts'
 import { FORMER, OUTDATED, storageOfKey, watchEnd } from '../identity/identity-lifecycle.ts'
-import { identityNameOf } from '../identity/identity-name.ts'
+import { toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { type Storage, storageBelow } from '../identity/storage.ts'
 
@@ -115,7 +115,7 @@ async function expectedName({
   // With `auth`, we expect the user who was last logged in on this device.
   if (loginRequest !== undefined) {
     const { lastUserId } = loginRequest
-    return lastUserId === undefined ? undefined : identityNameOf(lastUserId)
+    return lastUserId === undefined ? undefined : toIdentityName(lastUserId)
   }
 
   if (typeof identity === 'string') {

@@ -2,7 +2,7 @@
 
 import type { On } from '../api.ts'
 import { oncePer } from '../base/once-per.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import type { Edge } from '../edge/edge.ts'
 import { mayUseDiscoveredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
@@ -30,7 +30,7 @@ export interface EdgeDirectory {
 
 /** An edge is always represented by the same object, so a feature can use it as a key. */
 export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirectory => {
-  const { parts, links } = clientOf(host.waypost)
+  const { parts, links } = getClient(host.waypost)
   const { edges } = parts
   const context = { edges, links, clock: host.edge.clock }
   const accessTo = oncePer((edge: Edge) => createEdgeAccess(context, edge))

@@ -19,7 +19,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
-import { clientOf, type WaypostClient } from '../client.ts'
+import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
@@ -59,7 +59,7 @@ const featureNames = new WeakMap<FeatureHost, string>()
  * peers.onMessage((from, bytes) => console.log(`${from.id} sent ${bytes.length} bytes`))
  */
 export function getFeatureHost(waypost: object, feature: string): FeatureHost {
-  return getRegistry(clientOf(waypost)).getHost(feature)
+  return getRegistry(getClient(waypost)).getHost(feature)
 }
 
 export function getFeatureName(host: FeatureHost): string {
@@ -71,17 +71,17 @@ export function getFeatureName(host: FeatureHost): string {
  * them.
  */
 export function extendCore(host: FeatureHost, extensions: Extensions): void {
-  getRegistry(clientOf(host.waypost)).extend(getFeatureName(host), extensions)
+  getRegistry(getClient(host.waypost)).extend(getFeatureName(host), extensions)
 }
 
 /** Returns what the client's features have passed to `extendCore` so far. */
 export function getExtensions(host: FeatureHost): Readonly<Extensions> {
-  return getRegistry(clientOf(host.waypost)).extensions
+  return getRegistry(getClient(host.waypost)).extensions
 }
 
 /** Returns true if the application has passed the feature to `connect()`. */
 export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
-  return clientOf(host.waypost).hasFeature(feature)
+  return getClient(host.waypost).hasFeature(feature)
 }
 
 /** A client gets its registry when the first feature opens. */

@@ -5,7 +5,7 @@
 
 import { oncePer } from '../base/once-per.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
-import { clientOf, type WaypostClient } from '../client.ts'
+import { getClient, type WaypostClient } from '../client.ts'
 import { Circuit, type Forward } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
@@ -75,7 +75,7 @@ export interface Connectivity {
 export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
 export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl => {
-  const client = clientOf(host.waypost)
+  const client = getClient(host.waypost)
   const { links } = client
 
   return {
@@ -118,7 +118,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
 })
 
 export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Connectivity => {
-  const { parts, links } = clientOf(host.waypost)
+  const { parts, links } = getClient(host.waypost)
 
   return {
     get canConnect() {

@@ -61,7 +61,7 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
 }
 
 /** Jitter and loss come from pings, so they are known only for a direct connection. */
-export function qualityOf(link: PeerLink | undefined): LinkQuality {
+export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
   const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
   return { jitterMs, loss, ...link?.meter?.read() }
 }
@@ -93,7 +93,7 @@ function roomLinks(
 
       const { id: peer, roundTripMs } = link
       const via = link.isReachable ? link.via : undefined
-      return [{ peer, address: member.address, via, roundTripMs, ...qualityOf(link) }]
+      return [{ peer, address: member.address, via, roundTripMs, ...measureLinkQuality(link) }]
     }),
     sendToEdge: (bytes) => {
       machine.outgoing.pushUrgent(encodeFeatureMessage({ feature, bytes }))

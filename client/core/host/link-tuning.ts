@@ -3,10 +3,10 @@
 
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { Endpoint } from '../base/types.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import type { PeerLinkSettings } from '../link/peer-link.ts'
 import type { FeatureHost } from './feature-host.ts'
-import { qualityOf } from './link-measurements.ts'
+import { measureLinkQuality } from './link-measurements.ts'
 
 export interface LinkTuning {
   /** Applies validated settings to all current and future links. */
@@ -30,7 +30,7 @@ interface LinkActivity {
 }
 
 export function getLinkTuning(host: FeatureHost): LinkTuning {
-  const { links, features } = clientOf(host.waypost)
+  const { links, features } = getClient(host.waypost)
 
   return {
     configure: (settings) => {
@@ -40,7 +40,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
         link.wake()
       }
     },
-    qualityOf: (endpoint) => qualityOf(links.to(endpoint)),
+    qualityOf: (endpoint) => measureLinkQuality(links.to(endpoint)),
     get activity() {
       const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
       return {

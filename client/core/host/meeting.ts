@@ -9,10 +9,10 @@ import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
-import { clientOf, type WaypostClient } from '../client.ts'
+import { getClient, type WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { ActiveRoom } from '../room/active-room.ts'
-import type { RoomListener } from '../room/room-connection.ts'
+import type { ConnectionListener } from '../room/room-connection.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { roomsWithoutHold } from './link-control.ts'
 
@@ -61,14 +61,14 @@ const meetingCounts = new WeakMap<ActiveRoom, number>()
  * const meeting = meet(host, 'waypost/echo', { accept: async ({ id }) => friends.has(id) })
  */
 export function meet(host: FeatureHost, name: string, selection?: MemberSelection): Meeting {
-  return new Meeting(clientOf(host.waypost), name, selection)
+  return new Meeting(getClient(host.waypost), name, selection)
 }
 
 export class Meeting {
   readonly #client: WaypostClient
   readonly #room: ActiveRoom
   /** The room's own listener, if we have put a selection in front of it. */
-  readonly #roomListener: RoomListener | undefined
+  readonly #roomListener: ConnectionListener | undefined
   /** The selection's answer to `accept` for each member. */
   readonly #acceptance = new WeakMap<KnownMember, Promise<boolean>>()
   /** Marks the selected members whose links use this room. */
@@ -210,7 +210,7 @@ export class Meeting {
   }
 
   /** Holds back each member's arrival from the room until one of us wants a link to the other. */
-  #createSelectingListener(room: RoomListener, selection: MemberSelection): RoomListener {
+  #createSelectingListener(room: ConnectionListener, selection: MemberSelection): ConnectionListener {
     // The feature gets no more calls once the meeting is over.
     const activeSelection = () => (this.#isOver ? undefined : selection)
 

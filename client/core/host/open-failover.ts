@@ -1,9 +1,9 @@
 // The chunk of the feature `failover`.
 
 import type { Waypost } from '../api.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import { openFailover } from '../edge/failover.ts'
 
 export function open(waypost: Waypost): void {
-  clientOf(waypost).parts.edges.enableFailover(openFailover)
+  getClient(waypost).parts.edges.enableFailover(openFailover)
 }

@@ -4,7 +4,7 @@
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import { Streams } from '../channels/stream-router.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, linkTo, streamLabel, unreachable } from './feature-registry.ts'
 
@@ -20,7 +20,7 @@ export function openStream(
   to: Endpoint | PeerId,
   share: Share = 'bulk',
 ): WaypostStream {
-  const client = clientOf(host.waypost)
+  const client = getClient(host.waypost)
   const feature = getFeatureName(host)
   const link = linkTo(client, to, feature)
   if (link === undefined) {

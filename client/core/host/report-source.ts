@@ -3,7 +3,7 @@
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
-import { clientOf } from '../client.ts'
+import { getClient } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions, Monitor, Tracer } from '../extensions.ts'
@@ -38,8 +38,8 @@ export interface ReportWatcher extends Pick<Monitor, 'linkUsed'> {
 }
 
 /** `feature` names the handler in the room's Durable Object that receives the reports. */
-export function reportSource(waypost: Waypost, feature: string): ReportSource {
-  const client = clientOf(waypost)
+export function createReportSource(waypost: Waypost, feature: string): ReportSource {
+  const client = getClient(waypost)
   const { links } = client
   const { identity, suite, edges } = client.parts
 

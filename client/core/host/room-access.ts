@@ -4,7 +4,7 @@ import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
 import { admitContent } from '../channels/admit-content.ts'
-import { clientOf, type WaypostClient } from '../client.ts'
+import { getClient, type WaypostClient } from '../client.ts'
 
 export interface ApplicationRoom {
   readonly name: string
@@ -54,7 +54,7 @@ export function getApplicationRoom(
   }
 
   const isOpen = room.state !== 'closed'
-  return roomAccess(clientOf(room), room.name, isOpen)
+  return roomAccess(getClient(room), room.name, isOpen)
 }
 
 /** The result stays valid for as long as any handle keeps the room open. */

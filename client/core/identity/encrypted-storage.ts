@@ -13,7 +13,7 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Changes, Entry, EntryRange, LockOptions, Processes, Storage } from './storage.ts'
+import type { Changes, StorageEntry, EntryRange, LockOptions, Processes, Storage } from './storage.ts'
 
 /**
  * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do
@@ -245,7 +245,7 @@ async function readFolder(
   encryption: EntryEncryption,
   folder: string,
   { after, before, limit }: EntryRange = {},
-): Promise<readonly Entry[]> {
+): Promise<readonly StorageEntry[]> {
   // The row keys of a folder begin with its encrypted name, and '~' sorts after all of them.
   const prefix = await encryption.encryptKey(folder)
   const from = after === undefined ? prefix : nextRowKey(await encryption.encryptKey(after))

@@ -7,7 +7,7 @@ import { IDENTITY_NAME_LENGTH_MAX } from '../../../protocol/core/identity/storag
 import { subtleFor } from '../base/platform.ts'
 
 /** An identity's name must be short and printable, whereas a user id can be any string. */
-export async function identityNameOf(userId: string): Promise<string> {
+export async function toIdentityName(userId: string): Promise<string> {
   const name = userId.isWellFormed() ? encodeURIComponent(userId) : undefined
   if (name !== undefined && name.length <= IDENTITY_NAME_LENGTH_MAX) {
     return name

@@ -13,7 +13,7 @@ import { mayBeNative, nativeSuite, type Supports } from '../../../protocol/core/
 import {
   identityFromSeed,
   type Identity as Peer,
-  sessionOf,
+  deriveSessionId,
 } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
@@ -152,7 +152,7 @@ export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'sto
 /** Gives a key a new random session, which makes it the identity of one endpoint. */
 export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {
   const sessionSecret = suite.random(SESSION_BYTES)
-  const session = await sessionOf(suite.hash, id, sessionSecret)
+  const session = await deriveSessionId(suite.hash, id, sessionSecret)
   return {
     id: peerIdText(id),
     bytes: id,

@@ -8,7 +8,7 @@ export interface Storage {
    * Resolves to the entries whose keys begin with `folder`, which is empty or ends in '/'. Numeric
    * key segments are sorted numerically, and other segments are in a stable but arbitrary order.
    */
-  list(folder: string, range?: EntryRange): Promise<readonly Entry[]>
+  list(folder: string, range?: EntryRange): Promise<readonly StorageEntry[]>
   /**
    * Writes all entries atomically, deleting those whose value is undefined. Resolves once the
    * changes are on disk.
@@ -59,7 +59,7 @@ export interface LockOptions {
  * The key is a path such as `outbox/carol/17`. On disk, everything in it except numbers is
  * encrypted.
  */
-export type Entry = readonly [key: string, value: Uint8Array]
+export type StorageEntry = readonly [key: string, value: Uint8Array]
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
 
 export interface EntryRange {

@@ -12,7 +12,7 @@ import type { TaskResult } from '../../../protocol/core/session/key-exchange/typ
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Time } from '../base/clock.ts'
-import { channelOf, type Path } from '../base/path.ts'
+import { selectChannel, type Path } from '../base/path.ts'
 
 /** A decrypted record that belongs to a key update. */
 export interface RekeyRecord {
@@ -109,7 +109,7 @@ export class LaterKeys {
       return undefined
     }
 
-    const channel = channelOf(path, attached.number, 'control')
+    const channel = selectChannel(path, attached.number, 'control')
 
     // Sealing fails only if the session has ended, and then the record is no longer needed.
     const sealed = await layer

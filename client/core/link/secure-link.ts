@@ -13,7 +13,7 @@ import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
@@ -38,10 +38,10 @@ import {
   type RecordSink,
   RecordWriter,
 } from '../../../protocol/core/session/records/record-writer.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { channelOf, type Path } from '../base/path.ts'
+import { selectChannel, type Path } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
 import type { RekeyRecord } from './later-keys.ts'
 
@@ -184,7 +184,7 @@ export class SecureLink {
       return this.#receiveRecord(state, channel, bytes)
     }
 
-    const type = typeOf(bytes)
+    const type = readHandshakeType(bytes)
     if (type === undefined) {
       return this.#listener.dropped('malformed')
     }
@@ -344,7 +344,7 @@ export class SecureLink {
       send: (record) => path.send(name, record),
       expect: (next) => path.expect?.(next),
     }
-    const to = channelOf(path, attached.number, name)
+    const to = selectChannel(path, attached.number, name)
     const writer = new RecordWriter(attached.session.layer, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
 
@@ -393,7 +393,7 @@ export class SecureLink {
       return this.#hold(path, channel, bytes)
     }
 
-    const from = channelOf(path, attached.number, channel)
+    const from = selectChannel(path, attached.number, channel)
     void this.#decrypt(attached.session.layer, from, bytes)?.then((opened) => {
       // The path has lost these keys while the record was being decrypted.
       if (state.attached !== attached) {
@@ -469,7 +469,7 @@ export class SecureLink {
     }
 
     try {
-      for (const frame of framesOf(body)) {
+      for (const frame of splitFrames(body)) {
         this.#listener.frame(state.path.via, frame)
       }
     } catch (error) {

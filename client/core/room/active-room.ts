@@ -16,13 +16,13 @@ import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { Endpoint, RoomStatus } from '../base/types.ts'
-import { roomErrorOf } from '../edge/socket-error.ts'
+import { toRoomError } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices, Membership } from './key-session-types.ts'
 import {
   RoomConnection,
   type RoomConnectionOptions,
-  type RoomListener,
+  type ConnectionListener,
   wrongPasswordError,
 } from './room-connection.ts'
 
@@ -238,7 +238,7 @@ export class ActiveRoom {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
     }
 
-    return roomErrorOf('unreachable', this.name, problem, edge)
+    return toRoomError('unreachable', this.name, problem, edge)
   }
 
   // ---- leaving ----------------------------------------------------------------------------------
@@ -278,7 +278,7 @@ export class ActiveRoom {
 
   // ---- events of the connection -----------------------------------------------------------------
 
-  #createListener(): RoomListener {
+  #createListener(): ConnectionListener {
     const { links, dropped } = this.#owner
 
     return {
@@ -405,7 +405,7 @@ export class ActiveRoom {
   #ended(endReason: EndReason, cause: unknown, edge: URL): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = roomErrorOf(reason, this.name, cause, edge)
+    const error = toRoomError(reason, this.name, cause, edge)
 
     this.#entering.reject(error)
     this.view?.delivery.end(error)

@@ -14,8 +14,8 @@ import {
   type CompactVerifier,
   compactVerifier,
 } from '../../../protocol/core/identity/compact-signatures.ts'
-import { preimageOf } from '../../../protocol/core/room/key/credentials.ts'
-import { type FrameCipher, recordOf } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import { readPreimage } from '../../../protocol/core/room/key/credentials.ts'
+import { type FrameCipher, readEpochRecord } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import {
@@ -129,7 +129,7 @@ export class FrameOpener {
     const sender = this.#senders.get(member) ?? {
       hash,
       peerId: member.id,
-      verifier: compactVerifier(this.#suite, member.peer, preimageOf(member.credentials)),
+      verifier: compactVerifier(this.#suite, member.peer, readPreimage(member.credentials)),
       reliable: new SerialQueue(),
       isOpeningPresence: false,
     }
@@ -232,7 +232,7 @@ export class FrameOpener {
         return dropped('signature')
       }
 
-      this.#dispatch({ kind: 'record', sender: sender.hash, record: recordOf(frame), at })
+      this.#dispatch({ kind: 'record', sender: sender.hash, record: readEpochRecord(frame), at })
       return { outcome: 'epoch-record' }
     })
   }

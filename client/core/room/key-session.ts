@@ -33,7 +33,7 @@ import {
   ROOM_PLAINTEXT_BYTES_MAX,
 } from '../../../protocol/core/room/key/types.ts'
 import { SERVICE_ROOM_KEY } from '../../../protocol/core/wire/frame-registry.ts'
-import { slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -320,7 +320,7 @@ function toMemberEntry(
   return {
     hash,
     endpoint: endpointKey(endpoint),
-    slot: slotOf(address),
+    slot: addressSlot(address),
     joinedAt: { log, index: joinPosition },
     isReachable,
   }

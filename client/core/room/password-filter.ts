@@ -7,7 +7,7 @@
 // visible. The *link proof* is exchanged by two members, and shows that each knows the password
 // now, before their link (the connection between them) carries anything for this room.
 
-import { concat, nameOf } from '../../../protocol/core/base/bytes.ts'
+import { concat, lookUpName } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
@@ -16,11 +16,11 @@ import type { LogEntry, Resumption } from '../../../protocol/core/room/client/lo
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import {
   hasPasswordProof,
-  type Presenter,
-  passwordProofOf,
+  type EndpointCredentials,
+  readPasswordProof,
 } from '../../../protocol/core/room/key/credentials.ts'
 import {
-  audienceOf,
+  deriveAudience,
   linkProof,
   passwordProof,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
@@ -35,7 +35,7 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices, Membership } from './key-session-types.ts'
-import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import { type RoomConnection, type ConnectionListener, wrongPasswordError } from './room-connection.ts'
 
 interface FilterOwner extends ClientServices {
   readonly streams: { abandoned(link: PeerLink): void } | undefined
@@ -71,13 +71,13 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
   connection.dispatch({
     kind: 'identify',
     credentials: membership.credentials,
-    audience: audienceOf(key),
+    audience: deriveAudience(key),
   })
 
   await connection.start()
 }
 
-class PasswordFilter implements RoomListener {
+class PasswordFilter implements ConnectionListener {
   /** The members whose credentials prove that they know our password. */
   readonly proven = new WeakSet<KnownMember>()
   /** Members that have our password, but whose connection id belongs to another peer's link. */
@@ -85,8 +85,8 @@ class PasswordFilter implements RoomListener {
   readonly #room: ProtectedRoom
   readonly #owner: FilterOwner
   readonly #key: Uint8Array
-  readonly #listener: RoomListener
-  readonly #self: Presenter
+  readonly #listener: ConnectionListener
+  readonly #self: EndpointCredentials
   readonly #machine = new PasswordMachine()
   readonly #runner = new MachineRunner<PasswordInput, PasswordEffect>(this.#machine, (effect) =>
     this.#perform(effect),
@@ -211,7 +211,7 @@ class PasswordFilter implements RoomListener {
     }
 
     // The password machine's own signals are told from a link's signals by their first byte.
-    const signal = as === 'signal' ? nameOf(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
+    const signal = as === 'signal' ? lookUpName(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
     if (signal === undefined) {
       // Asking for the link sends our proof, which must precede our answer to a handshake.
       if (as === 'relay') {
@@ -233,7 +233,7 @@ class PasswordFilter implements RoomListener {
     this.#listener.dropped(reason)
   }
 
-  ended(...end: Parameters<RoomListener['ended']>): void {
+  ended(...end: Parameters<ConnectionListener['ended']>): void {
     this.#runner.stop()
     this.#listener.ended(...end)
   }
@@ -246,7 +246,7 @@ class PasswordFilter implements RoomListener {
     }
 
     const expected = passwordProof(this.#key, member)
-    if (!equalMacs(expected, passwordProofOf(member.credentials))) {
+    if (!equalMacs(expected, readPasswordProof(member.credentials))) {
       this.dropped('mac')
       return false
     }
@@ -300,7 +300,7 @@ class PasswordFilter implements RoomListener {
     }
   }
 
-  #encodeSignal(signal: PasswordSignal, from: Presenter, to: Presenter): Uint8Array {
+  #encodeSignal(signal: PasswordSignal, from: EndpointCredentials, to: EndpointCredentials): Uint8Array {
     const type = Uint8Array.of(PASSWORD_SIGNAL[signal])
     const hasProof = signal === 'linkRequest' || signal === 'linkAnswer'
     return hasProof ? concat([type, linkProof(this.#key, from, to)]) : type

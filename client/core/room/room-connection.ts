@@ -25,7 +25,7 @@ import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
-export interface RoomListener {
+export interface ConnectionListener {
   /**
    * Marks the roster's members that have proved that they know the password. Undefined in a room
    * without a password.
@@ -101,7 +101,7 @@ export class RoomConnection implements Relay {
    * The password filter, or a meeting that selects its members, wraps this listener before the
    * connection starts.
    */
-  listener: RoomListener
+  listener: ConnectionListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
   /** Our first handshake message. It is cleared once the links have had the chance to use it. */
@@ -112,7 +112,7 @@ export class RoomConnection implements Relay {
   readonly #sealing = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
-  constructor(options: RoomConnectionOptions, listener: RoomListener) {
+  constructor(options: RoomConnectionOptions, listener: ConnectionListener) {
     const { edges, name, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
 
     this.name = name

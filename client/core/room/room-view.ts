@@ -49,7 +49,7 @@ import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
-import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
+import { parseRecipient, belongsTo, toContact, type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
   type Arrival,
@@ -393,7 +393,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
     const { connectionId } = endpoint
     const via = this.#findVia(connectionId)
-    return { ...contactOf(endpoint), connectionId, state, presence, via }
+    return { ...toContact(endpoint), connectionId, state, presence, via }
   }
 
   #findVia(connectionId: string): Via | undefined {
@@ -864,7 +864,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #findEndpoints(to: To): readonly KnownMember[] {
     this.#checkOpen()
 
-    const { id, userId, connectionId } = addressOf(to)
+    const { id, userId, connectionId } = parseRecipient(to)
     const named = this.#members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) {
       return [named]

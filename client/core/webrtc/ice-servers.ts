@@ -25,7 +25,7 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import { edgeErrorOf } from '../edge/edge-info.ts'
+import { parseEdgeError } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_ANSWER_MS = 10_000
@@ -241,7 +241,7 @@ export class IceServers {
       const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
       const hasLifetime = typeof lifetimeMs === 'number' && lifetimeMs > 0
       if (!response.ok || servers === undefined || !hasLifetime) {
-        return { kind: 'failed', retryAfterMs: edgeErrorOf(body).retryAfterMs }
+        return { kind: 'failed', retryAfterMs: parseEdgeError(body).retryAfterMs }
       }
 
       this.#credentials = { servers, turnServers: parseTurnServers(body?.turnServers) }

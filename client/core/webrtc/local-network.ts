@@ -15,7 +15,7 @@ import {
   type Candidate,
   type Gathered,
   type NatType,
-  natOf,
+  inferNatType,
   stunUrls,
 } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
@@ -241,7 +241,7 @@ export class LocalNetwork {
     const servers = this.#servers.forLinks()
 
     const detecting =
-      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
+      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
     const locating = isInfoOutdated
       ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
       : edge.info

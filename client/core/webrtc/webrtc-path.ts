@@ -7,7 +7,7 @@
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import { fingerprintOf } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import { parseFingerprint } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import {
   CHANNEL_HIGH_BYTES,
@@ -93,8 +93,8 @@ class WebRtcPath implements DirectPath {
    */
   readEnds(): Ends | undefined {
     const { localDescription, remoteDescription } = this.#connection
-    const ours = fingerprintOf(localDescription?.sdp ?? '')
-    const theirs = fingerprintOf(remoteDescription?.sdp ?? '')
+    const ours = parseFingerprint(localDescription?.sdp ?? '')
+    const theirs = parseFingerprint(remoteDescription?.sdp ?? '')
 
     return ours && theirs && { ours, theirs }
   }

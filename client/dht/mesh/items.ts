@@ -13,7 +13,7 @@ import type {
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
 import {
   type DhtAnswer,
-  expiryOf,
+  recordExpiryMs,
   type Key,
   type ProvidedHead,
   type ProvidedKey,
@@ -52,7 +52,7 @@ export function recordToItem(record: Verified<StoredRecord>, nowMs: number): Ver
     return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
   }
 
-  const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : expiryOf(record)
+  const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : recordExpiryMs(record)
   const { sequence, digest } = record
   return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
 }
@@ -64,7 +64,7 @@ export function providedKeyToItem(
 ): VerifiedItem {
   return {
     bytes: encodeProvidedKey(head.bytes, provided),
-    expiresAtMs: expiryOf(head),
+    expiresAtMs: recordExpiryMs(head),
     final: false,
     // For each key, the entry from a peer's newest provider list wins.
     sequence: BigInt(head.createdMs),

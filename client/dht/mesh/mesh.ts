@@ -23,7 +23,7 @@ import type {
   VerifiedItem,
 } from '../../../protocol/dht/mesh/types.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import { type DhtAnswer, expiryOf, refusal } from '../../../protocol/dht/types.ts'
+import { type DhtAnswer, recordExpiryMs, refusal } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import {
   type FeatureHost,
@@ -379,7 +379,7 @@ export class Mesh implements DhtSource {
       return refusal('busy')
     }
 
-    return { kind: 'stored', expiresAtMs: expiryOf(list.head), isNew: true }
+    return { kind: 'stored', expiresAtMs: recordExpiryMs(list.head), isNew: true }
   }
 
   /**

@@ -6,7 +6,7 @@ import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
 import { checkChoice, getFeatureHost, meet, type Waypost } from '../../core/index.ts'
-import { dhtOf } from '../../dht/index.ts'
+import { getLazyDht } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
@@ -164,7 +164,7 @@ function downloadRoom(waypost: Waypost): Task {
   const start = async () => {
     const room = meet(getFeatureHost(waypost, 'peer'), name)
     await room.wait()
-    await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
+    await getLazyDht(waypost).announce({ rooms: [name], mailbox: true })
 
     return { isOver: () => room.state === 'closed', stop: async () => room.leave() }
   }

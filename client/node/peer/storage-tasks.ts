@@ -7,7 +7,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
 import { leaseClockMs } from '../../core/internals.ts'
-import { dhtOf, extendDht } from '../../dht/index.ts'
+import { getLazyDht, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
 import { MB } from './limits.ts'
@@ -163,7 +163,7 @@ export class StorageTasks {
   }
 
   async #keepContent(cid: string): Promise<RunningTask> {
-    const dht = dhtOf(this.#waypost)
+    const dht = getLazyDht(this.#waypost)
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
     const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {

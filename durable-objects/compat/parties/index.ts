@@ -3,7 +3,7 @@
 // same script as the Worker, so they use the patched classes too.
 
 import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
-import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
+import { getSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
@@ -97,7 +97,7 @@ class PartySockets extends CompatSockets<never> {
 
   protected override grantOf(socket: WebSocket): Grant | undefined {
     const { uri } = socket as Connection
-    return uri ? socketCallerOf(uri).grant : undefined
+    return uri ? getSocketCaller(uri).grant : undefined
   }
 
   protected override held(name?: string, value?: string | number): WebSocket[] {
@@ -110,7 +110,7 @@ class PartySockets extends CompatSockets<never> {
 
   protected override readTags(socket: WebSocket): Tags {
     const { uri } = socket as Connection
-    return { ...(uri ? socketCallerOf(uri) : {}), grant: undefined, version: COMPAT_VERSION }
+    return { ...(uri ? getSocketCaller(uri) : {}), grant: undefined, version: COMPAT_VERSION }
   }
 
   protected override attachmentOf(socket: WebSocket): unknown {
@@ -147,7 +147,7 @@ function guardParty(binding: string, { prototype, socketLimits }: PartyClass): v
   const { fetch } = prototype
   prototype.fetch = async function (request) {
     const guard = getGuard(this)
-    const isRefused = request.headers.has('Upgrade') && !guard.admits(socketCallerOf(request.url))
+    const isRefused = request.headers.has('Upgrade') && !guard.admits(getSocketCaller(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
   }
 }

@@ -11,7 +11,7 @@ import {
   type SwarmRequest,
 } from '../../../protocol/compat/tracker/requests.ts'
 import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
-import { shardOf } from '../../../protocol/core/base/names.ts'
+import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
@@ -148,7 +148,7 @@ export class Tracker extends SocketObject<Bindings> {
     return [...this.#socketById].flatMap(([id, socket]) => {
       const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
       return [...(joined ?? [])]
-        .filter(([hash]) => shardOf(hash, this.#shardCount) === shard)
+        .filter(([hash]) => shardIndex(hash, this.#shardCount) === shard)
         .map(([hash, membership]) => ({ hash, socket: id, membership }))
     })
   }
@@ -165,12 +165,12 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   #request(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
-    const owner = this.#shardCount === 1 ? 0 : shardOf(request.hash, this.#shardCount)
+    const owner = this.#shardCount === 1 ? 0 : shardIndex(request.hash, this.#shardCount)
     return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(ignoreLoss)
   }
 
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
-    const groups = [...Map.groupBy(hashes, (hash) => shardOf(hash, this.#shardCount))]
+    const groups = [...Map.groupBy(hashes, (hash) => shardIndex(hash, this.#shardCount))]
     const found = await Promise.all(
       groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )

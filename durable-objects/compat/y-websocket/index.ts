@@ -17,7 +17,7 @@ import { Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
-import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
@@ -189,7 +189,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     void this.ctx.blockConcurrencyWhile(async () => {
       for (const [socket, waiting] of this.#waiting) {
         await this.#write(socket, waiting).catch((error) => {
-          const quota = quotaProblemOf(error)
+          const quota = findQuotaProblem(error)
           if (quota === undefined) {
             throw error
           }

@@ -12,7 +12,7 @@ import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import * as t from '../../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
-import { peerIdOf } from '../../core/identity/keys.ts'
+import { derivePeerId } from '../../core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { parsePeerId, peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../core/wire/frame-registry.ts'
@@ -250,7 +250,7 @@ export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>)
 
 async function identifySigner(hash: Hash, signature: Uint8Array): Promise<Signed> {
   const publicKey = signature.subarray(0, SIZES.signaturePublicKey)
-  return { signer: peerIdText(await peerIdOf(hash, publicKey)), signature }
+  return { signer: peerIdText(await derivePeerId(hash, publicKey)), signature }
 }
 
 /**

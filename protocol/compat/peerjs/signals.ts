@@ -1,7 +1,7 @@
 // The messages and limits of the PeerJS protocol, and the mapping from ids to shards.
 
 import { type JsonFields, jsonFields } from '../../core/base/json.ts'
-import { shardOf } from '../../core/base/names.ts'
+import { shardIndex } from '../../core/base/names.ts'
 import { MIB } from '../../core/base/units.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/edge/compat/limits.ts'
 
@@ -65,7 +65,7 @@ export function isRandomPeerjsId(id: string): boolean {
 }
 
 export function peerjsShardIndex(id: string): number {
-  return shardOf(id, PEERJS_SHARDS)
+  return shardIndex(id, PEERJS_SHARDS)
 }
 
 /**

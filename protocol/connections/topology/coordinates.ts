@@ -4,7 +4,7 @@
 // height for the delay of its access link. It starts at the location that the edge reports, and
 // each measurement pulls or pushes it like a spring.
 
-import { cellOf, distanceKm } from '../../core/room/origin.ts'
+import { toGridCell, distanceKm } from '../../core/room/origin.ts'
 import { COORDINATE_MS_MAX, type Coordinate } from '../frames.ts'
 
 /**
@@ -33,7 +33,7 @@ const HALF_WEIGHT_MS = 50
 export function coordinateAt(cell: number): Coordinate {
   // Projects the location onto the axis that leaves the globe at the given point.
   const project = (latitude: number, longitude: number) => {
-    const angle = distanceKm(cell, cellOf(latitude, longitude)) / EARTH_RADIUS_KM
+    const angle = distanceKm(cell, toGridCell(latitude, longitude)) / EARTH_RADIUS_KM
     return (Math.cos(angle) * EARTH_RADIUS_KM) / KM_PER_MS
   }
 

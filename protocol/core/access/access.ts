@@ -175,7 +175,7 @@ export interface AccessNeed {
 export const EXPIRED = { token: 'the token has expired', access: 'the access has expired' }
 
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
-export function denialOf(
+export function findDenial(
   access: Access,
   { network, room, document, right }: AccessNeed,
   nowMs: number,
@@ -256,7 +256,7 @@ export interface AccessRequest {
 export const DOCUMENT_SCOPE = 'waypost/document:'
 
 /** Returns the id of the document that a scope or a hidden room belongs to. */
-export function documentOf(room: string | undefined): string | undefined {
+export function parseDocumentScope(room: string | undefined): string | undefined {
   if (!room?.startsWith(DOCUMENT_SCOPE)) {
     return undefined
   }

@@ -40,7 +40,7 @@ export function setSocketCaller(url: URL, caller: SocketCaller): void {
   url.searchParams.set(PARAMETER, JSON.stringify(caller))
 }
 
-export function socketCallerOf(url: string): SocketCaller {
+export function getSocketCaller(url: string): SocketCaller {
   const json = new URL(url).searchParams.get(PARAMETER) ?? '{}'
   return JSON.parse(json) as SocketCaller
 }

@@ -10,12 +10,12 @@ import { CONTEXTS } from '../crypto/contexts.ts'
 import { isEphemeral } from '../crypto/identity-keys.ts'
 import { SIZES, type Suite } from '../crypto/suite.ts'
 import { compactVerifier } from '../identity/compact-signatures.ts'
-import { peerIdOf, peerIdOfPreimage } from '../identity/keys.ts'
+import { derivePeerId, peerIdOfPreimage } from '../identity/keys.ts'
 import { type AdmissionRefusal, checkChallenge, readChallenge } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import { CHALLENGE_BYTES, PASS_LIFETIME_MS, PROOF_OF_WORK_BYTES, SCOPE } from './limits.ts'
 import { mintPass } from './pass.ts'
-import { audienceOf, NO_SOCKET } from './pass-request.ts'
+import { hashAudience, NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 import { CHALLENGE_TRIES_MAX, type ReplayCache } from './replay-cache.ts'
 
@@ -85,7 +85,7 @@ export async function decidePass(
   }
 
   const { challengeBytes, proofOfWork, subject } = request
-  const audience = await audienceOf(hash, origin, network)
+  const audience = await hashAudience(hash, origin, network)
 
   // A voucher's MAC also covers the peer that it was issued for.
   const isVoucher = readChallenge(challengeBytes)?.scope === SCOPE.voucher
@@ -168,7 +168,7 @@ async function readPassRequest(
   if (body.length === PASS_REQUEST_BYTES) {
     const publicKey = reader.bytes(SIZES.signaturePublicKey)
     const signature = reader.rest()
-    const subject = await peerIdOf(issuer.hash, publicKey)
+    const subject = await derivePeerId(issuer.hash, publicKey)
     const hasSigned = (message: Uint8Array) =>
       issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
 

@@ -26,7 +26,7 @@ import { CHALLENGE_BYTES, CLIENT_SCOPE, PROOF_OF_WORK_PUZZLES } from './limits.t
 export const NO_SOCKET = /* @__PURE__ */ new Uint8Array()
 
 /** Returns the part of a request that binds it to the socket of one room. */
-export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
+export function roomSocketBinding(room: string, session: Uint8Array): Uint8Array {
   return concat([session, utf8(room)])
 }
 
@@ -77,7 +77,7 @@ export async function encodePassRequest(
  * Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge
  * and the network that a pass is for.
  */
-export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
+export function hashAudience(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
   const writer = new Writer(256).bytes(AUDIENCE_LABEL)
 
   for (const text of [origin, network]) {

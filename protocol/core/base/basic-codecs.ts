@@ -2,7 +2,7 @@
 // codecs combine into larger ones. Start with codec.ts, which has an example and exports all of
 // these too. They have their own file so that a page's first script does not include the others.
 
-import { nameOf, Reader, WireError, Writer } from './bytes.ts'
+import { lookUpName, Reader, WireError, Writer } from './bytes.ts'
 
 /** Writes and reads one value. Implement it by hand for a hot path or an irregular format. */
 export interface Codec<Value> {
@@ -120,7 +120,7 @@ export function oneOf<const Value>(...values: readonly Value[]): Codec<Value> {
 export function code<Name extends string>(table: Readonly<Record<Name, number>>): Codec<Name> {
   return {
     write: (name, to) => to.u8(table[name]),
-    read: (from) => nameOf(table, from.u8()) ?? badValue(),
+    read: (from) => lookUpName(table, from.u8()) ?? badValue(),
   }
 }
 

@@ -202,7 +202,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /** Returns the name that a table of wire constants assigns to a number. */
-export function nameOf<Name extends string>(
+export function lookUpName<Name extends string>(
   table: Readonly<Record<Name, number>>,
   number: number,
 ): Name | undefined {

@@ -20,7 +20,7 @@ export interface Machine<Input, Effect> {
  * the option is omitted, as in the simulator, the machine assumes that `nowMs` is the wall-clock
  * time.
  */
-export type DateOf = (nowMs: number) => number
+export type ToWallClock = (nowMs: number) => number
 
 /** Returns a number in [0, 1), like Math.random. Never use it for secrets. */
 export type Random = () => number

@@ -56,7 +56,7 @@ export function isReservedName(text: string): boolean {
  * Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that
  * maps to a particular object.
  */
-export function shardOf(name: string, count: number): number {
+export function shardIndex(name: string, count: number): number {
   let hash = 0
   for (let index = 0; index < name.length; index++) {
     hash = (hash * 131 + name.charCodeAt(index)) % 65_521

@@ -55,7 +55,7 @@ export function identitySignatures(hash: Hash, mlDsa: MlDsa, ed25519: Ed25519): 
 
       const header = concat([Uint8Array.of(KIND_BYTE[kind]), ed25519Key.publicKey])
       const publicKey = concat([header, mlDsaKey.publicKey])
-      const preimage = await preimageOf(hash, publicKey)
+      const preimage = await toIdPreimage(hash, publicKey)
 
       return {
         publicKey,
@@ -73,7 +73,7 @@ export function identitySignatures(hash: Hash, mlDsa: MlDsa, ed25519: Ed25519): 
   }
 }
 
-export async function preimageOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
+export async function toIdPreimage(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
   const mlDsaKeyHash = await hash.sha256(publicKey.subarray(KEY_HEADER_BYTES))
   return concat([publicKey.subarray(0, KEY_HEADER_BYTES), mlDsaKeyHash])
 }

@@ -14,7 +14,7 @@
 //    because a health check reveals the client's IP address to that edge.
 
 import { backoffMs } from '../base/backoff.ts'
-import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
+import type { ToWallClock, Machine, Random } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { type EdgeHealth, isPreferred, isUsable, isWithdrawn, untriedEdge } from './edge-health.ts'
 import { EDGE_RETURN_MS, EDGE_STEADY_MS } from './limits.ts'
@@ -60,7 +60,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
   readonly #random: Random
   readonly #phaseMs: number
-  readonly #dateOf: DateOf
+  readonly #dateOf: ToWallClock
   #current = 0
   #effects: FailoverEffect[] = []
 

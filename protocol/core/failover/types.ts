@@ -5,7 +5,7 @@
 // application named it, and *discovered* if another edge or a peer did. A *test* is one health
 // check.
 
-import type { DateOf, Random } from '../base/machine-interface.ts'
+import type { ToWallClock, Random } from '../base/machine-interface.ts'
 
 /**
  * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A
@@ -57,5 +57,5 @@ export interface FailoverConfig {
   /**
    * Provides the wall clock, which lets peers that share a room return to an edge at the same time.
    */
-  readonly dateOf?: DateOf
+  readonly dateOf?: ToWallClock
 }

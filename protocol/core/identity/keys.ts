@@ -3,7 +3,7 @@
 
 import { equalBytes } from '../base/bytes.ts'
 import { PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
-import { preimageOf } from '../crypto/identity-keys.ts'
+import { toIdPreimage } from '../crypto/identity-keys.ts'
 import {
   checkSize,
   type Hash,
@@ -14,9 +14,9 @@ import {
 } from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/join-request.ts'
 
-export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
+export async function derivePeerId(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
   checkSize(publicKey, SIZES.signaturePublicKey)
-  return peerIdOfPreimage(hash, await preimageOf(hash, publicKey))
+  return peerIdOfPreimage(hash, await toIdPreimage(hash, publicKey))
 }
 
 export function peerIdOfPreimage(hash: Hash, preimage: Uint8Array): Promise<Uint8Array> {
@@ -32,7 +32,7 @@ export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array)
     return false
   }
 
-  return equalBytes(await peerIdOf(hash, publicKey), id)
+  return equalBytes(await derivePeerId(hash, publicKey), id)
 }
 
 /**
@@ -40,7 +40,7 @@ export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array)
  * session id, but only the endpoint that knows the secret can resume the session, and no other peer
  * can obtain the same id.
  */
-export async function sessionOf(
+export async function deriveSessionId(
   hash: Hash,
   peer: Uint8Array,
   secret: Uint8Array,

@@ -17,7 +17,7 @@ export const DATAGRAM = t.union({
 })
 export type Datagram = t.Infer<typeof DATAGRAM>
 
-export interface Unpacked {
+export interface UnpackedDatagram {
   /** The application's data. Undefined for a duplicate, a report or malformed bytes. */
   readonly data?: Uint8Array | undefined
   /** A report that must be sent back to the peer reliably. */
@@ -28,11 +28,11 @@ export interface Unpacked {
 export interface Repeater {
   /** Returns the copies of earlier datagrams that should travel with this one. */
   copiesWith(number: number, data: Uint8Array, nowMs: number): Uint8Array[]
-  receive(datagram: Datagram): Unpacked
+  receive(datagram: Datagram): UnpackedDatagram
 }
 
 /** Decodes a received datagram. Without a repeater, only originals yield data. */
-export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): Unpacked {
+export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): UnpackedDatagram {
   const datagram = t.tryDecode(DATAGRAM, bytes)
   if (datagram === undefined) {
     return {}

@@ -11,7 +11,7 @@ import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame, LinkDataFrame } from '../wire/frames.ts'
-import { DATAGRAM, type Repeater, type Unpacked, unpackDatagram } from './datagrams.ts'
+import { DATAGRAM, type Repeater, type UnpackedDatagram, unpackDatagram } from './datagrams.ts'
 import {
   FRAGMENT_BYTES_MAX,
   type LinkSettings,
@@ -472,7 +472,7 @@ export class PathHealth {
     return [...copies, encode(DATAGRAM, { kind: 'original', number, data })]
   }
 
-  unpack(bytes: Uint8Array): Unpacked {
+  unpack(bytes: Uint8Array): UnpackedDatagram {
     return unpackDatagram(bytes, this.#currentRepeater())
   }
 

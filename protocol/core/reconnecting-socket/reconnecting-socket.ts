@@ -10,7 +10,7 @@
 // loop.
 
 import { backoffMs } from '../base/backoff.ts'
-import { nameOf } from '../base/bytes.ts'
+import { lookUpName } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
@@ -322,7 +322,7 @@ export class ReconnectingSocket {
       return
     }
 
-    const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+    const refusal = lookUpName(REFUSAL, code - CLOSE_CODE_BASE)
     if (refusal === undefined && this.#state === 'connecting') {
       // The connection broke, but a proxy or a tunnel may still deliver its request.
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS

@@ -62,7 +62,7 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
 }
 
 /** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
-export function cellOf(latitude: number, longitude: number): number {
+export function toGridCell(latitude: number, longitude: number): number {
   const isValid = Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180
   if (!isValid) {
     return UNKNOWN_CELL

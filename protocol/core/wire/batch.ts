@@ -26,7 +26,7 @@ export const FRAME_LENGTH_BYTES = 2
  * Returns the frames of a message, as views of it. Throws a WireError if a batch is empty, nested
  * or too long.
  */
-export function framesOf(message: Uint8Array): readonly Uint8Array[] {
+export function splitFrames(message: Uint8Array): readonly Uint8Array[] {
   if (message.length === 0) {
     throw new WireError('empty')
   }
@@ -59,9 +59,9 @@ export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   return frames
 }
 
-/** Like `framesOf`, but returns undefined if the message is malformed. */
-export function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefined {
-  return unlessMalformed(() => framesOf(message))
+/** Like `splitFrames`, but returns undefined if the message is malformed. */
+export function trySplitFrames(message: Uint8Array): readonly Uint8Array[] | undefined {
+  return unlessMalformed(() => splitFrames(message))
 }
 
 /** A frame as a list of byte arrays that have not been concatenated yet. */
@@ -72,7 +72,7 @@ type EncodedFrame = Uint8Array | Pieces
  * Packs the frames, in order, into as few messages as possible. A frame that is alone in its
  * message is not copied.
  */
-export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
+export function packMessages(frames: readonly Uint8Array[]): Uint8Array[] {
   const messages: Uint8Array[] = []
   let start = 0
 

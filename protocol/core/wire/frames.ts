@@ -2,7 +2,7 @@
 // WIRE.md has an example of each.
 
 import * as t from '../base/basic-codecs.ts'
-import { nameOf, WireError } from '../base/bytes.ts'
+import { lookUpName, WireError } from '../base/bytes.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import {
@@ -63,7 +63,7 @@ const linkData: t.Codec<LinkDataFrame> = {
     return {
       kind: 'linkData',
       epoch,
-      lane: nameOf(LANE, flags & LANE_MASK) ?? t.badValue(),
+      lane: lookUpName(LANE, flags & LANE_MASK) ?? t.badValue(),
       first: (flags & FLAG_FIRST) !== 0,
       last: (flags & FLAG_LAST) !== 0,
       seq: from.u32(),

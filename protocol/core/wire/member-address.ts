@@ -7,6 +7,6 @@ export function memberAddress(slot: number, session: Uint8Array): number {
   return ((slot << 16) | sessionTag) >>> 0
 }
 
-export function slotOf(address: number): number {
+export function addressSlot(address: number): number {
   return address >>> 16
 }

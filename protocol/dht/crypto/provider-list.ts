@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
-import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
+import { type Identity, derivePeerId } from '../../core/identity/keys.ts'
 import { compareBytes } from '../key-space.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
@@ -165,7 +165,7 @@ async function verifyParsedHead(
     return 'wrong-signature'
   }
 
-  const peer = await peerIdOf(hash, publicKey)
+  const peer = await derivePeerId(hash, publicKey)
   const id = await hash.sha256(bytes)
 
   // The bytes are copied, because their original buffer also holds up to 1,024 keys.

@@ -14,7 +14,7 @@
 // 4. Neighbours can make this node use only a bounded amount of memory. There are limits on the
 //    number of neighbours, pending requests, running verifications and stored records.
 
-import type { DateOf } from '../../core/base/machine-interface.ts'
+import type { ToWallClock } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { Lookups } from './lookups.ts'
 import { isRequest, tryDecodeMesh } from './messages.ts'
@@ -36,7 +36,7 @@ export class MeshNode implements MeshMachine {
   readonly #state: NodeState
   readonly #router: RequestRouter
   readonly #lookups: Lookups
-  readonly #dateOf: DateOf | undefined
+  readonly #dateOf: ToWallClock | undefined
 
   constructor(config: MeshConfig) {
     const { self, random } = config

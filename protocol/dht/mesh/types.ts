@@ -1,7 +1,7 @@
 // The types of the mesh machine: its configuration, inputs and effects.
 
 import type { DropReason } from '../../core/base/drops.ts'
-import type { DateOf, Machine, Random } from '../../core/base/machine-interface.ts'
+import type { ToWallClock, Machine, Random } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import type { Key } from '../types.ts'
 
@@ -34,7 +34,7 @@ export interface MeshConfig {
    */
   readonly random: Random
   /** Converts the machine's time to wall-clock time, which is used to expire records. */
-  readonly dateOf?: DateOf
+  readonly dateOf?: ToWallClock
   /**
    * Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX.
    */

@@ -9,7 +9,7 @@ import { compareBytes } from '../key-space.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { SIGNATURE_BYTES } from '../records/layout.ts'
 import type { StoredRecord } from '../types.ts'
-import { expiryOf } from '../types.ts'
+import { recordExpiryMs } from '../types.ts'
 import type { RecordRow } from './types.ts'
 
 // The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
@@ -43,7 +43,7 @@ function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
     case 'ipns':
       return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
     default:
-      return Math.min(expiryOf(record), nowMs + DHT_TTL_MS_MAX[record.kind])
+      return Math.min(recordExpiryMs(record), nowMs + DHT_TTL_MS_MAX[record.kind])
   }
 }
 

@@ -16,7 +16,7 @@ import type {
   ShardAnswer,
   ShardRequest,
 } from '../types.ts'
-import { expiryOf, refusal } from '../types.ts'
+import { recordExpiryMs, refusal } from '../types.ts'
 import { bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
 import type { RecordView } from './record-view.ts'
 import { compareRows, isWorthWriting, toRecordRow } from './replacement.ts'
@@ -213,7 +213,7 @@ function provide(
   request: ShardRequest & { readonly kind: 'provide' },
 ): ShardAnswer {
   const { head } = request
-  const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)
+  const expiresAtMs = Math.min(recordExpiryMs(head), context.nowMs + DHT_TTL_MS_MAX.provided)
   if (expiresAtMs <= context.nowMs) {
     return refusal('expired')
   }

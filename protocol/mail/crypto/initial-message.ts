@@ -11,7 +11,7 @@ import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type Psk, schedule } from '../../core/crypto/hpke.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
+import { type Identity, derivePeerId } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
 import { INITIAL_MESSAGE, type SealingKey } from './envelope.ts'
@@ -192,7 +192,7 @@ export async function acceptSession(
   initialMessage: InitialMessage,
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
-  const from = await peerIdOf(suite.hash, initialMessage.publicKey)
+  const from = await derivePeerId(suite.hash, initialMessage.publicKey)
 
   // An introduction with a timestamp in the future is accepted. The sender's clock is probably just
   // wrong, and the sender has already been told that the message was stored.

@@ -31,7 +31,7 @@ import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 const DAYS_OFF_MAX = 1
 
 /** Returns the number of whole days since 1970. */
-export const dayOf = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
+export const utcDayNumber = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
 
 /**
  * Proofs authenticate this hash of the whole envelope. Its first 16 bytes are the envelope's id.
@@ -52,7 +52,7 @@ export function accessMac(
 }
 
 function isDayNear(day: number, nowMs: number): boolean {
-  return Math.abs(day - dayOf(nowMs)) <= DAYS_OFF_MAX
+  return Math.abs(day - utcDayNumber(nowMs)) <= DAYS_OFF_MAX
 }
 
 /**

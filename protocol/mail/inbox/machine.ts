@@ -15,7 +15,7 @@
 // no listener on its channel.
 
 import { concat } from '../../core/base/bytes.ts'
-import type { DateOf, Machine } from '../../core/base/machine-interface.ts'
+import type { ToWallClock, Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -62,7 +62,7 @@ type MessagePosition = Pick<Heading, 'stream' | 'number'>
 type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
 
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
-  readonly #dateMs: DateOf
+  readonly #dateMs: ToWallClock
   /** The least recently used stream comes first. */
   readonly #streams = new Map<string, InboxStream>()
   readonly #heldParts = new Map<string, HeldPart>()
@@ -78,7 +78,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #effects: InboxEffect[] = []
 
   /** The machine resumes the stored work at its first input. */
-  constructor(stored: StoredInbox, dateMs: DateOf) {
+  constructor(stored: StoredInbox, dateMs: ToWallClock) {
     this.#dateMs = dateMs
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
 

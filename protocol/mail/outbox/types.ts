@@ -4,7 +4,7 @@
 // devices over a *link* (a live connection), or by a *put* into that device's mailbox.
 
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
-import type { DateOf, Random } from '../../core/base/machine-interface.ts'
+import type { ToWallClock, Random } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
@@ -198,5 +198,5 @@ export interface OutboxOptions {
   /** Returns this many unpredictable bytes, in base64url. */
   readonly newSecret: (bytes: number) => string
   /** Stored times are dates by the edge's clock, whereas retries run on the machine's own time. */
-  readonly dateMs: DateOf
+  readonly dateMs: ToWallClock
 }

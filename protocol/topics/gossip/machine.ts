@@ -26,7 +26,7 @@ import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
-import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
+import { messageCost, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
 import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
@@ -379,7 +379,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)
-        if (publisherKey && this.#tryCharge(neighbour, costOf(publisherKey), nowMs)) {
+        if (publisherKey && this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
           this.#send(from, { kind: 'publisherKey', publisherKey })
         }
 
@@ -425,7 +425,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       // A late key still counts if this neighbour's message is waiting for it, because during an
       // outage there may be no other source.
       const isAwaited = this.#publisherKeys.isAwaited(publisherKey.session, from)
-      if (!isAwaited || !this.#tryCharge(neighbour, costOf(publisherKey), nowMs)) {
+      if (!isAwaited || !this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
         return
       }
     }
@@ -479,7 +479,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
     this.#wants.answered(id, from)
 
-    if (!this.#tryCharge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) {
+    if (!this.#tryCharge(neighbour, messageCost(message), nowMs, rateFor(MESH_RATE, message))) {
       return
     }
 
@@ -511,7 +511,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const frames: TopicFrame[] = []
     for (const id of ids) {
       const message = this.#store.get(id)
-      if (message !== undefined && this.#tryCharge(neighbour, costOf(message), nowMs)) {
+      if (message !== undefined && this.#tryCharge(neighbour, messageCost(message), nowMs)) {
         frames.push({ kind: 'message', message })
       }
     }
@@ -591,7 +591,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return true
     }
 
-    const waitMs = this.#meshRate.take(publisherKey.peer, message, costOf(message), nowMs)
+    const waitMs = this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs)
     if (waitMs > 0) {
       if (message.isReliable) {
         this.#continuity.expect(id, nowMs)
@@ -631,7 +631,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
    */
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const cost = costOf(publisherKey) + costOf(message)
+    const cost = messageCost(publisherKey) + messageCost(message)
     const paid = take(this.#submitPaidUntilMs, rateFor(SUBMIT_RATE, message), cost, nowMs)
 
     // The publisher already sends critical messages through both the relay and the links.

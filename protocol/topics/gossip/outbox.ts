@@ -14,7 +14,7 @@
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import {
-  costOf,
+  messageCost,
   isRelayable,
   PUBLISH_RATE,
   RELAYED_AGE_MAX_MS,
@@ -311,7 +311,7 @@ export class Outbox {
         continue
       }
 
-      cost += costOf(message)
+      cost += messageCost(message)
 
       if (cost > PUBLISH_RATE.burst) {
         break

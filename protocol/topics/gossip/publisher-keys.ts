@@ -7,7 +7,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
-import { costOf, PUBLISHER_KEYS_MAX, REPLAY_MS } from '../limits.ts'
+import { messageCost, PUBLISHER_KEYS_MAX, REPLAY_MS } from '../limits.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
 import { type Emit, RELAY } from './types.ts'
 import type { Wants } from './wants.ts'
@@ -43,7 +43,7 @@ export class PublisherKeys {
    * first.
    */
   readonly #held = new Map<string, HeldMessages>()
-  /** For each source, the total `costOf` its waiting messages. */
+  /** For each source, the total `messageCost` its waiting messages. */
   readonly #heldCost = new Map<string, number>()
 
   constructor(wants: Wants, emit: Emit) {
@@ -106,7 +106,7 @@ export class PublisherKeys {
     }
 
     const held = this.#getHeld(session, nowMs)
-    const cost = (this.#heldCost.get(from) ?? 0) + costOf(message)
+    const cost = (this.#heldCost.get(from) ?? 0) + messageCost(message)
     if (cost > HELD.costMax) {
       return this.#emit({ kind: 'drop', reason: 'too-much-held' })
     }
@@ -160,7 +160,7 @@ export class PublisherKeys {
     this.#held.delete(session)
 
     for (const { from, message } of arrivals) {
-      const cost = (this.#heldCost.get(from) ?? 0) - costOf(message)
+      const cost = (this.#heldCost.get(from) ?? 0) - messageCost(message)
       // Costs are fractions, so what remains of the last one is only close to zero.
       if (cost < 0.5) {
         this.#heldCost.delete(from)

@@ -7,7 +7,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { costOf, PUBLISH_RATE } from '../limits.ts'
+import { messageCost, PUBLISH_RATE } from '../limits.ts'
 import type { TopicMessage } from '../message.ts'
 
 /**
@@ -47,7 +47,7 @@ export class UnreliablePacer {
 
     const perSecond = this.#perSecond(nowMs)
     if (perSecond < PUBLISH_RATE.perSecond) {
-      this.#pausedUntilMs = nowMs + Math.min(PAUSE_MAX_MS, (1_000 * costOf(message)) / perSecond)
+      this.#pausedUntilMs = nowMs + Math.min(PAUSE_MAX_MS, (1_000 * messageCost(message)) / perSecond)
     }
 
     return message

@@ -30,7 +30,7 @@ import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
 import {
-  costOf,
+  messageCost,
   isRelayable,
   PUBLISH_RATE,
   PUBLISHER_KEY_LIFETIME_MS,
@@ -438,7 +438,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #frameCost(frame: TopicFrame): number {
     if (frame.kind === 'message') {
-      return costOf(frame.message)
+      return messageCost(frame.message)
     }
 
     if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey)) {
@@ -495,7 +495,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // own.
     const isOwn = publisherKey.peer === subscriber.peer
     const sender = isOwn ? subscriber.address : `${subscriber.address} for others`
-    const cost = costOf(message) + (isAnnounced ? 0 : costOf(publisherKey))
+    const cost = messageCost(message) + (isAnnounced ? 0 : messageCost(publisherKey))
     const waitMs = this.#rate.take(sender, message, cost, nowMs)
     if (waitMs > 0) {
       return refuse('rate-limited', waitMs)
@@ -588,7 +588,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
       // so this object marks itself as active in order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
-      this.#rate.count(message, costOf(message), nowMs)
+      this.#rate.count(message, messageCost(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
     }
 

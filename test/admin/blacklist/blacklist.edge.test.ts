@@ -26,8 +26,8 @@ import { fetchEdge, newPeer as newIdentity, putValue, randomBytes } from '../../
 import { MailSocket } from '../../mail/edge/socket.edge.ts'
 import { newOwner } from '../../mail/support/participants.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'
-import { joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { offerOf, passFor } from '../../support/passes.ts'
+import { createJoinFrame, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { createSubprotocols, passFor } from '../../support/passes.ts'
 import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }
@@ -160,7 +160,7 @@ describe('a peer that an administrator has banned', () => {
       const headers = {
         Upgrade: 'websocket',
         'Sec-WebSocket-Protocol': SUBPROTOCOL,
-        [JOIN_HEADER]: toBase64url(encode(joinOf(peer))),
+        [JOIN_HEADER]: toBase64url(encode(createJoinFrame(peer))),
       }
 
       const url = new URL('https://edge.example/')
@@ -249,7 +249,7 @@ describe('a peer that commits offences', () => {
 
   it('is not banned if someone else committed the offences with a forged pass in its name', async () => {
     const [peer, network] = [newPeer(), 'framed']
-    const offered = await offerOf(joinOf(peer, { metadata: peer }), {
+    const offered = await createSubprotocols(createJoinFrame(peer, { metadata: peer }), {
       network,
       secret: 'B'.repeat(44),
     })

@@ -2,7 +2,7 @@
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { ask } from '../../core/admission/gate-requests.edge.ts'
+import { requestRoute } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
@@ -29,7 +29,7 @@ it('the blacklist bans a peer for flooding after hundreds of refused requests', 
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }
     const asks = async (times: number) => {
       for (let n = 0; n < times; n++) {
-        await ask('/v1/turn', { headers })
+        await requestRoute('/v1/turn', { headers })
       }
     }
 
@@ -48,7 +48,7 @@ it('on a closed edge, the blacklist stores nothing about a flooding caller that 
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }
 
     for (let n = 0; n < 20 + REQUEST_REFUSALS_BURST; n++) {
-      expect((await ask('/v1/turn', { headers })).code).toBe('not-allowed')
+      expect((await requestRoute('/v1/turn', { headers })).code).toBe('not-allowed')
     }
 
     expect(await findListing(peer)).toBe(undefined)

@@ -3,12 +3,12 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openSocket } from '../../../bench/socket.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode } from '../../../protocol/core/wire/frames.ts'
 import { type FloodTerms, flood } from '../../core/flood/flood.ts'
 import type { LocalEdge } from '../../support/local-edge.ts'
 import { newJoin } from '../../support/node-member.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { Webhook } from '../../support/webhook.ts'
 
 const JOIN_EVERY_MS = 250
@@ -52,7 +52,7 @@ export async function attack(terms: FloodTerms) {
  */
 async function join({ port }: LocalEdge, number: number): Promise<string> {
   const socket = await openSocket(port, `/v1/rooms/returning-${number % 10}`, {
-    'Sec-WebSocket-Protocol': (await offerOf(newJoin())).join(', '),
+    'Sec-WebSocket-Protocol': (await createSubprotocols(newJoin())).join(', '),
     'CF-Connecting-IP': `10.1.${(number >> 8) & 255}.${number & 255}`,
     'User-Agent': 'flood/1.0',
   })
@@ -60,7 +60,7 @@ async function join({ port }: LocalEdge, number: number): Promise<string> {
   return new Promise<string>((resolve) => {
     socket.onClose = () => resolve('closed')
     socket.onMessage = (message) => {
-      const frame = decode(([...framesOf(message)][0] ?? message).slice())
+      const frame = decode(([...splitFrames(message)][0] ?? message).slice())
       resolve(frame.kind === 'refusal' ? frame.code : frame.kind)
     }
     socket.start()

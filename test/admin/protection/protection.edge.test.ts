@@ -8,20 +8,20 @@ import {
   PROOF_OF_WORK_BYTES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  audienceOf,
+  hashAudience,
   encodePassRequest,
   makeClientChallenge,
-  socketOfRoom,
+  roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId, deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import { ask, codes, enters } from '../../core/admission/gate-requests.edge.ts'
+import { requestRoute, codes, openRoomSocket } from '../../core/admission/gate-requests.edge.ts'
 import { askWith, deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { ADMIN, administered, asAdmin } from '../../support/edge/admin.ts'
-import { joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 
 const ORIGIN = 'https://edge.example'
@@ -32,7 +32,7 @@ const key = await signatures.signingKey(random(32))
 afterEach(() => void vi.useRealTimers())
 
 async function passRequest(network: string, socket?: Uint8Array) {
-  const audience = await audienceOf(hash, ORIGIN, network)
+  const audience = await hashAudience(hash, ORIGIN, network)
   const body = await encodePassRequest(
     makeClientChallenge(Date.now(), random),
     audience,
@@ -48,17 +48,17 @@ const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metric
 
 it('the ADDRESSES setting blocks HTTP requests and sockets from denied addresses, except for requests to /health', () =>
   deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
-    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
+    expect((await requestRoute('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
     expect(
-      (await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code,
+      (await refusedFor(await openRoomSocket('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code,
     ).toBe('forbidden')
-    expect((await ask('/v1/bootstrap', { from: '192.0.3.9' })).status).toBe(200)
-    expect((await ask('/health', { from: '192.0.2.9' })).status).toBe(200)
+    expect((await requestRoute('/v1/bootstrap', { from: '192.0.3.9' })).status).toBe(200)
+    expect((await requestRoute('/health', { from: '192.0.2.9' })).status).toBe(200)
   }))
 
 it('an invalid ADDRESSES setting is reported in every response', () =>
   deployedWith({ ADDRESSES: '192.0.2.0/40' }, async () => {
-    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(
+    expect((await requestRoute('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(
       /^ADDRESSES must be/,
     )
   }))
@@ -70,12 +70,12 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
       const bot = { 'User-Agent': 'bot <!channel> `' }
       let sent = 0
       const turn = (from: string, headers = {}) =>
-        ask('/v1/turn', { from, headers: { ...bot, ...headers } })
+        requestRoute('/v1/turn', { from, headers: { ...bot, ...headers } })
       const attack = () => codes(() => turn(`198.51.100.${sent++ % 50}`), 100)
       const difficulty = async (headers: Record<string, string>) =>
-        JSON.parse((await ask('/v1/bootstrap', { from: '192.0.2.1', headers })).text).difficulty
+        JSON.parse((await requestRoute('/v1/bootstrap', { from: '192.0.2.1', headers })).text).difficulty
       const newPass = async (headers: Record<string, string>) =>
-        ask('/v1/passes', { ...(await passRequest('default')), from: '192.0.2.1', headers })
+        requestRoute('/v1/passes', { ...(await passRequest('default')), from: '192.0.2.1', headers })
 
       await attack()
       expect([await difficulty(bot), await difficulty({})]).toEqual([PROOF_OF_WORK_BITS_MAX, 0])
@@ -115,7 +115,7 @@ it('a flood raises an alert even if every request has a different pattern', () =
       vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
 
       for (let sent = 0; sent < 400; sent++) {
-        await ask('/v1/turn', {
+        await requestRoute('/v1/turn', {
           from: `198.51.100.${sent % 50}`,
           headers: { 'User-Agent': `${sent}` },
         })
@@ -133,7 +133,7 @@ it('a full network admits only peers that already have a pass, and issues new pa
       const newPass = async (network: string) => {
         vi.setSystemTime(Date.now() + SUM_EVERY_MS)
         return (
-          (await ask(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
+          (await requestRoute(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
         )
       }
 
@@ -151,10 +151,10 @@ it('a full network admits only peers that already have a pass, and issues new pa
       await expect.poll(() => newPass('capped')).toBe('edge-busy')
       expect(await newPass('other')).toBe('given')
 
-      const visitor = joinOf(await peerIdOf(hash, key.publicKey))
+      const visitor = createJoinFrame(await derivePeerId(hash, key.publicKey))
       const { body } = await passRequest(
         'capped',
-        socketOfRoom('a', await sessionOf(hash, visitor.peer, visitor.session)),
+        roomSocketBinding('a', await deriveSessionId(hash, visitor.peer, visitor.session)),
       )
       const answer = await upgrade(
         '/v1/rooms/a?network=capped',

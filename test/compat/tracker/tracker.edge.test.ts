@@ -8,7 +8,7 @@ import { TRACKER_LIMITS, TRACKER_WARM_UP } from '../../../protocol/compat/tracke
 import { TRACKER_SWARMS_MAX } from '../../../protocol/compat/tracker/requests.ts'
 import { TRACKER_RECEIVERS_MAX } from '../../../protocol/compat/tracker/swarms.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { shardOf } from '../../../protocol/core/base/names.ts'
+import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
@@ -171,7 +171,7 @@ it('a swarm spans several objects, even after all of them have hibernated', () =
     }
 
     const other =
-      ['a', 'b', 'c'].map(id).find((hash) => shardOf(hash, 3) !== shardOf(id('swarm'), 3)) ?? ''
+      ['a', 'b', 'c'].map(id).find((hash) => shardIndex(hash, 3) !== shardIndex(id('swarm'), 3)) ?? ''
     alice.send(announce('alice', { info_hash: other, left: 0 }))
     await alice.next()
     const scrape = () => {

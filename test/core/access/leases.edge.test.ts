@@ -6,7 +6,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { joinOf, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -26,7 +26,7 @@ async function outliveLease(holder: Uint8Array, renewer: Uint8Array): Promise<Ro
   const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
 
   const path = `/v1/rooms/${crypto.randomUUID()}`
-  const join = joinOf(holder)
+  const join = createJoinFrame(holder)
   const response = await upgrade(path, joinSubprotocols(join, await credentialsOf(holder)))
   const socket = RoomSocket.of(response, join)
   await socket.welcomed()
@@ -58,7 +58,7 @@ it('a peer cannot extend another peer’s access to a room', async () => {
   expect(socket.closed).toMatchObject({ reason: expect.stringContaining('lease-ended') })
 })
 
-async function connect(room: string, join = joinOf(), access = {}): Promise<RoomSocket> {
+async function connect(room: string, join = createJoinFrame(), access = {}): Promise<RoomSocket> {
   const offered = joinSubprotocols(join, await credentialsOf(join.peer, access))
   return RoomSocket.of(await upgrade(`/v1/rooms/${room}`, offered), join)
 }
@@ -67,7 +67,7 @@ it('a member that is refused while it reconnects is revoked at once', async () =
   vi.spyOn(Date, 'now').mockReturnValue(Date.now())
   await deployedWith(CLOSED, async () => {
     const alice = await connect('refused')
-    const join = joinOf()
+    const join = createJoinFrame()
     const bob = await connect('refused', join)
     const { address } = await bob.welcomed()
     bob.close(null)
@@ -82,7 +82,7 @@ it('a member that is refused while it reconnects is revoked at once', async () =
 
 it('a stranger without a token wakes no room by claiming to reconnect', async () => {
   const stay = { logId: 1, position: 1, audience: 0, term: 0, credentials: new Uint8Array() }
-  const join = { ...joinOf(), stay }
+  const join = { ...createJoinFrame(), stay }
   const getByName = vi.fn(() => ({ revoke: async () => {} }))
   const reconnectWith = (credentials: string) => {
     const offered = joinSubprotocols(join, credentials).join(', ')
@@ -103,7 +103,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
 it('a read-only member cannot append to the log', async () => {
   vi.spyOn(Date, 'now').mockReturnValue(Date.now())
   await deployedWith(CLOSED, async () => {
-    const reader = await connect('stage', joinOf(), { readOnly: ['stage'] })
+    const reader = await connect('stage', createJoinFrame(), { readOnly: ['stage'] })
     await reader.welcomed()
     reader.send({ kind: 'append', token: 1, payload: utf8('hello') })
     await reader.settled()

@@ -6,8 +6,8 @@ import {
   type Access,
   type AccessNeed,
   accessProblem,
-  denialOf,
-  documentOf,
+  findDenial,
+  parseDocumentScope,
   EXPIRED,
   isReadOnly,
   matches,
@@ -16,7 +16,7 @@ import {
 import {
   leaseHeader,
   leaseLifetimeMs,
-  leaseOf,
+  createLease,
   parseLease,
   renewalMarginMs,
 } from '../../../protocol/core/access/lease.ts'
@@ -91,7 +91,7 @@ describe('an access', () => {
     [{ rights: ['mail'] }, { right: undefined }, undefined],
     [{ rights: [] }, { right: undefined }, 'the user has no rights'],
   ])('%j with the need %j is denied with: %s', (access, need, denial) => {
-    expect(denialOf(access, { ...NEED, ...need }, 1_000)).toBe(denial)
+    expect(findDenial(access, { ...NEED, ...need }, 1_000)).toBe(denial)
   })
 })
 
@@ -130,7 +130,7 @@ it('a prefix makes rooms read-only, but a document needs its whole id or an aste
 
 it("finds the document in its scope and in its hidden room's name", () => {
   const rooms = ['waypost/document:abc', 'waypost/document:abc/key', 'lobby', undefined]
-  expect(rooms.map(documentOf)).toEqual(['abc', 'abc', undefined, undefined])
+  expect(rooms.map(parseDocumentScope)).toEqual(['abc', 'abc', undefined, undefined])
 })
 
 describe('a lease', () => {
@@ -143,7 +143,7 @@ describe('a lease', () => {
   })
 
   it('is renewed halfway, or 30 seconds before it ends if that is later', () => {
-    expect([10_000, 600_000].map((ms) => renewalMarginMs(leaseOf('peer', {}, ms, room)))).toEqual([
+    expect([10_000, 600_000].map((ms) => renewalMarginMs(createLease('peer', {}, ms, room)))).toEqual([
       5_000, 30_000,
     ])
   })
@@ -154,17 +154,17 @@ describe('a lease', () => {
     [{ rights: ['join', 'send', 'mail'] }, DENIED.presence | DENIED.dht],
     [{ rights: ['send', 'presence', 'dht'], readOnly: ['*'] }, DENIED.send | DENIED.mail],
   ])('for %j denies the bits %i', (access, denied) => {
-    expect(leaseOf('peer', access, 1, room).denied).toBe(denied)
+    expect(createLease('peer', access, 1, room).denied).toBe(denied)
   })
 
   it('reveals the user only in a room of the application', () => {
     const access = { userId: 'ada', claims: { team: 1 }, loggedInAt: new Date() }
-    expect(leaseOf('peer', access, 1, room).user).toBe('{"userId":"ada","claims":{"team":1}}')
-    expect(leaseOf('peer', access, 1, NEED).user).toBe('{}')
+    expect(createLease('peer', access, 1, room).user).toBe('{"userId":"ada","claims":{"team":1}}')
+    expect(createLease('peer', access, 1, NEED).user).toBe('{}')
   })
 
   it('survives its header, which is absent on an open edge', () => {
-    const lease = leaseOf('peer', { userId: 'Åda ☃' }, 1, room)
+    const lease = createLease('peer', { userId: 'Åda ☃' }, 1, room)
     const received = [lease, undefined].map((each) =>
       new Headers(leaseHeader(each)).get('x-waypost-lease'),
     )

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } from 'jose'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import { type Access, createToken } from '../../../client/create-token.ts'
@@ -149,7 +149,7 @@ it('a token() that throws not-allowed is called only once, even if the client ha
 it('join() reports a cryptographic failure on this device instead of blaming the edge', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const failure = new DOMException('Ed25519 is not supported', 'NotSupportedError')
-  vi.spyOn(clientOf(waypost).parts.identity.key, 'signCompact').mockRejectedValue(failure)
+  vi.spyOn(getClient(waypost).parts.identity.key, 'signCompact').mockRejectedValue(failure)
   await expect(waypost.join(newRoom())).rejects.toMatchObject({
     code: 'unsupported',
     cause: failure,
@@ -228,7 +228,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
     )
 
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
-  clientOf(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
+  getClient(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')

@@ -16,7 +16,7 @@ import {
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { offerOf, passFor, readPass } from '../../support/passes.ts'
+import { createSubprotocols, passFor, readPass } from '../../support/passes.ts'
 import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
 
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
@@ -50,7 +50,7 @@ async function expectRefused(
 describe('admission to a room', () => {
   it('admits a peer with a valid pass at any position among the subprotocols', async () => {
     const join = joinOf()
-    const [version = '', hello = '', pass = ''] = await offerOf(join)
+    const [version = '', hello = '', pass = ''] = await createSubprotocols(join)
     await (await enters(join, [version, hello, pass])).welcomed()
     await (await enters(join, [pass, hello, version])).welcomed()
   })
@@ -73,21 +73,21 @@ describe('admission to a room', () => {
 
   it('refuses a pass for another network', async () => {
     const join = joinOf()
-    await expectRefused(await offerOf(join, { network: 'other' }), 'pass-foreign')
-    await expectRefused(await offerOf(join), 'pass-foreign', '/v1/rooms/gate?network=other')
+    await expectRefused(await createSubprotocols(join, { network: 'other' }), 'pass-foreign')
+    await expectRefused(await createSubprotocols(join), 'pass-foreign', '/v1/rooms/gate?network=other')
     await (
-      await enters(join, await offerOf(join, { network: 'other' }), '/v1/rooms/gate?network=other')
+      await enters(join, await createSubprotocols(join, { network: 'other' }), '/v1/rooms/gate?network=other')
     ).welcomed()
   })
 
   it('refuses an expired pass', async () => {
     const join = joinOf()
-    await expectRefused(await offerOf(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
-    await (await enters(join, await offerOf(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
+    await expectRefused(await createSubprotocols(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
+    await (await enters(join, await createSubprotocols(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
   })
 
   it('refuses a pass that was tampered with, or issued with another secret', async () => {
-    await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
+    await expectRefused(await createSubprotocols(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
 
@@ -106,7 +106,7 @@ describe('admission to a room', () => {
 
   it('refuses a join without a pass, with two passes, or with a malformed pass', async () => {
     const join = joinOf()
-    const [version = '', hello = '', pass = ''] = await offerOf(join)
+    const [version = '', hello = '', pass = ''] = await createSubprotocols(join)
     await expectRefused([version, hello], 'pass-malformed')
     await expectRefused([version, hello, pass, pass], 'pass-malformed')
     const another = PASS_SUBPROTOCOL_PREFIX + (await passFor(newPeer()))
@@ -128,7 +128,7 @@ describe('admission to a room', () => {
     }
 
     const stranger = await passFor(newPeer())
-    await (await enters(join, await offerOf(join), `/v1/rooms/gate?pass=${stranger}`)).welcomed()
+    await (await enters(join, await createSubprotocols(join), `/v1/rooms/gate?pass=${stranger}`)).welcomed()
   })
 })
 
@@ -137,7 +137,7 @@ describe('rotation of PASS_SECRET', () => {
 
   it('a pass stays valid after one rotation of the secret, but not after two', async () => {
     const join = joinOf()
-    const offered = await offerOf(join, { secret: first })
+    const offered = await createSubprotocols(join, { secret: first })
     await deployedWith({ PASS_SECRET: first }, async () => (await enters(join, offered)).welcomed())
     await deployedWith({ PASS_SECRET: second, PASS_SECRET_PREVIOUS: first }, async () =>
       (await enters(join, offered)).welcomed(),
@@ -156,7 +156,7 @@ describe('rotation of PASS_SECRET', () => {
   ])('refuses all joins as misconfigured when %s is "%s"', async (name, value) => {
     await deployedWith({ [name]: value }, async () => {
       const reason = expect.stringMatching(`^misconfigured ${name} `)
-      expect(await refusedFor(await enters(joinOf(), await offerOf(joinOf())))).toEqual({
+      expect(await refusedFor(await enters(joinOf(), await createSubprotocols(joinOf())))).toEqual({
         code: 'misconfigured',
         closed: { code: CLOSE_CODE_BASE + REFUSAL.misconfigured, reason, wasClean: true },
       })
@@ -170,7 +170,7 @@ describe('a renewed pass', () => {
     const expiresAtMs = Date.now() + 60_000
     const path = '/v1/rooms/renewal?network=other'
     const options = { network: 'other', expiresAtMs }
-    const member = await enters(join, await offerOf(join, options), path)
+    const member = await enters(join, await createSubprotocols(join, options), path)
     await member.welcomed()
     const began = Date.now()
     member.send({ kind: 'passWanted' })

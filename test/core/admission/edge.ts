@@ -9,7 +9,7 @@ import {
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { decidePass, type PassIssuer } from '../../../protocol/core/admission/pass-issuer.ts'
-import { audienceOf, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import {
   nonceSearcher,
   sha256Block,
@@ -74,7 +74,7 @@ export async function requestOf({
   origin,
   network,
 }: RequestOptions) {
-  const resource = await audienceOf(hash, ORIGIN, NETWORK)
+  const resource = await hashAudience(hash, ORIGIN, NETWORK)
   const given = await makeChallenge(
     hash,
     keys,

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import { decidePass } from '../../../protocol/core/admission/pass-issuer.ts'
 import {
-  audienceOf,
+  hashAudience,
   encodePassRequest,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
@@ -28,7 +28,7 @@ import {
 
 const keys = await keysOf(1)
 const issuer = await createIssuer(keys)
-const audience = await audienceOf(hash, ORIGIN, NETWORK)
+const audience = await hashAudience(hash, ORIGIN, NETWORK)
 const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 
 // These two have the same keys, and differ only in their kind.

@@ -9,10 +9,10 @@ import {
   PROOF_OF_WORK_PUZZLES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  audienceOf,
+  hashAudience,
   encodePassRequest,
   makeClientChallenge,
-  socketOfRoom,
+  roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
@@ -23,10 +23,10 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { IdentityKind } from '../../../protocol/core/crypto/suite.ts'
-import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId, deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
-import { joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { readPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -48,8 +48,8 @@ interface Visitor {
 
 async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
   const key = await signatures.signingKey(random(32), kind)
-  const peer = await peerIdOf(hash, key.publicKey)
-  const join = joinOf(peer)
+  const peer = await derivePeerId(hash, key.publicKey)
+  const join = createJoinFrame(peer)
 
   return {
     join,
@@ -61,9 +61,9 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
       challenge,
     } = {}) => {
       const answered = challenge ?? makeClientChallenge(Date.now(), random)
-      const audience = await audienceOf(hash, origin, network)
+      const audience = await hashAudience(hash, origin, network)
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
-      const socket = socketOfRoom(room, session ?? (await sessionOf(hash, peer, join.session)))
+      const socket = roomSocketBinding(room, session ?? (await deriveSessionId(hash, peer, join.session)))
 
       return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))
     },

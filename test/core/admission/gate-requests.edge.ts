@@ -3,14 +3,14 @@
 import { exports } from 'cloudflare:workers'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 interface Asking extends Omit<RequestInit, 'cf'> {
   readonly from?: string
   readonly cf?: object
 }
 
-export async function ask(path: string, { from, headers, ...init }: Asking = {}) {
+export async function requestRoute(path: string, { from, headers, ...init }: Asking = {}) {
   const all = { ...(from === undefined ? {} : { 'CF-Connecting-IP': from }), ...headers }
   const response = await exports.default.fetch(`https://edge.example${path}`, {
     ...init,
@@ -32,13 +32,13 @@ export const newJoin = () =>
     metadata: new Uint8Array(),
   }) as const
 
-export async function enters(
+export async function openRoomSocket(
   room: string,
   headers: Record<string, string>,
   network = 'default',
 ): Promise<RoomSocket> {
   const join = newJoin()
-  const offered = (await offerOf(join, { network })).join(', ')
+  const offered = (await createSubprotocols(join, { network })).join(', ')
   const init = { headers: { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': offered, ...headers } }
   const path = `https://edge.example/v1/rooms/${room}?network=${network}`
 

@@ -7,9 +7,9 @@ import { makeChallenge, readChallenge } from '../../../protocol/core/admission/c
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
-import { audienceOf, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { bidForPass } from '../../support/passes.ts'
 import {
@@ -70,7 +70,7 @@ const made = () =>
   )
 
 it('a peer id is the hash of the kind, the Ed25519 key and the hash of the ML-DSA key', async () => {
-  expect(hex(await peerIdOf(hash, key.publicKey))).toBe(hex(id))
+  expect(hex(await derivePeerId(hash, key.publicKey))).toBe(hex(id))
   expect(hex(id)).toBe(GOLDEN.id)
 })
 
@@ -78,11 +78,11 @@ it('an identity is derived from the root seed with HKDF-Expand', async () => {
   const seed = new Uint8Array(expand(SECRET, 'waypost/1 identity'))
   expect(hex(seed)).toBe(GOLDEN.identity)
   const { id } = await identityFromRoot({ hash, signatures }, SECRET)
-  expect(hex(id)).toBe(hex(await peerIdOf(hash, (await signatures.signingKey(seed)).publicKey)))
+  expect(hex(id)).toBe(hex(await derivePeerId(hash, (await signatures.signingKey(seed)).publicKey)))
 })
 
 it('a challenge matches its documented layout', async () => {
-  expect(hex(await audienceOf(hash, ORIGIN, NETWORK))).toBe(hex(audience))
+  expect(hex(await hashAudience(hash, ORIGIN, NETWORK))).toBe(hex(audience))
   const timeS = NOW_MS / 1_000
   const prefix = Buffer.concat([
     u32(timeS),

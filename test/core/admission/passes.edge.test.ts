@@ -9,7 +9,7 @@ import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/l
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import {
-  audienceOf,
+  hashAudience,
   encodePassRequest,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
@@ -22,7 +22,7 @@ import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/replay-cac
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { bidForPass, readPass } from '../../support/passes.ts'
@@ -32,7 +32,7 @@ const ORIGIN = 'https://edge.example'
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
 const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
 const key = await signatures.signingKey(new Uint8Array(32).fill(7))
-const id = await peerIdOf(hash, key.publicKey)
+const id = await derivePeerId(hash, key.publicKey)
 
 const fetchEdge = async (path: string, init?: RequestInit, origin = ORIGIN) => {
   const response = await fetchDescribed(`${origin}${path}`, init)
@@ -149,7 +149,7 @@ describe('POST /v1/passes', () => {
         hash,
         parseSecret((env as { PASS_SECRET?: string }).PASS_SECRET ?? '') as Uint8Array,
       )
-      const terms = { scope: SCOPE.pass, resource: await audienceOf(hash, ORIGIN, 'demo') }
+      const terms = { scope: SCOPE.pass, resource: await hashAudience(hash, ORIGIN, 'demo') }
       const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
       const at = (ageMs: number, by = keys) =>
         makeChallenge(hash, by, terms, 3, Date.now() - ageMs, random)

@@ -18,7 +18,7 @@ import {
   EPHEMERAL_PASS_REQUEST_BYTES,
   PASS_REQUEST_BYTES,
 } from '../../../protocol/core/admission/pass-issuer.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
   nonceSearcher,
@@ -88,7 +88,7 @@ it('refuses random text as a pass, with a known reason', async () => {
 })
 
 it('a challenge round-trips, and random bytes parse to a valid challenge or to undefined', async () => {
-  const resource = await audienceOf(hash, ORIGIN, NETWORK)
+  const resource = await hashAudience(hash, ORIGIN, NETWORK)
   await fc.assert(
     fc.asyncProperty(
       fc.integer({ min: 0, max: 22 }),

@@ -10,9 +10,9 @@ import {
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/replay-cache.ts'
-import { isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { isKeyOf, derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { readPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
@@ -30,7 +30,7 @@ import {
 
 const keys = await keysOf(1)
 const key = await signatures.signingKey(counting(32))
-const resource = await audienceOf(hash, ORIGIN, NETWORK)
+const resource = await hashAudience(hash, ORIGIN, NETWORK)
 const terms = { scope: SCOPE.pass, resource }
 const challengeAt = (nowMs: number) => makeChallenge(hash, keys, terms, 4, nowMs, random)
 const changed = (bytes: Uint8Array, at: number, by = 1) =>
@@ -74,7 +74,7 @@ describe('a challenge', () => {
       ['http://edge.example', NETWORK],
       [ORIGIN, 'other'],
     ] as const) {
-      const elsewhere = await audienceOf(hash, origin, network)
+      const elsewhere = await hashAudience(hash, origin, network)
       expect(
         await checkChallenge(
           hash,
@@ -204,7 +204,7 @@ describe('a pass request', () => {
 
   it('yields a pass for its key if the proof of work and the signature are valid', async () => {
     const given = await decide(await createIssuer(keys), await requestOf({ keys, key }))
-    const subject = await peerIdOf(hash, key.publicKey)
+    const subject = await derivePeerId(hash, key.publicKey)
     expect(given).toEqual({ pass: expect.any(String), expiresAtMs: NOW_MS + 3_600_000, subject })
     const pass = typeof given === 'string' ? '' : given.pass
     const asked = { network: NETWORK, subject }
@@ -264,7 +264,7 @@ describe('a pass request', () => {
   it('can be repeated for the same peer, up to CHALLENGE_TRIES_MAX times', async () => {
     const issuer = await createIssuer(keys)
     const body = await requestOf({ keys, key })
-    const subject = await peerIdOf(hash, key.publicKey)
+    const subject = await derivePeerId(hash, key.publicKey)
 
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       const given = await decide(issuer, body, NOW_MS + i * 1_000)
@@ -305,7 +305,7 @@ describe('a pass request', () => {
 
 describe('a public key', () => {
   it('belongs only to the peer id that it hashes to', async () => {
-    const id = await peerIdOf(hash, key.publicKey)
+    const id = await derivePeerId(hash, key.publicKey)
     expect(await isKeyOf(hash, id, key.publicKey)).toBe(true)
     expect(await isKeyOf(hash, changed(id, 0), key.publicKey)).toBe(false)
     expect(await isKeyOf(hash, id, changed(key.publicKey, 1_984))).toBe(false)

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -30,7 +30,7 @@ async function pair() {
 it('compresses only the channels that ask for it, and the receiver needs no option', async () => {
   const { waypost, ada, log, received } = await pair()
   const bytesOf = async (send: () => Promise<unknown>) => {
-    const { counts } = clientOf(waypost).links
+    const { counts } = getClient(waypost).links
     const before = counts.sentBytes
     await send()
 
@@ -96,7 +96,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
       'message',
     )
-    const sending = clientOf(waypost).views.get(ada.name)?.send(bytes, { to }) as Promise<unknown>
+    const sending = getClient(waypost).views.get(ada.name)?.send(bytes, { to }) as Promise<unknown>
     expect(await codeOf(sending)).toBe('declined')
   }
 

@@ -3,7 +3,7 @@
 // real clients and a real edge, and play the edge's part inside the victim's client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/peer-link.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -28,9 +28,9 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
     throw new Error('the room is too small')
   }
 
-  const { listener, machine } = clientOf(bob).rooms.get(name)!.connection
+  const { listener, machine } = getClient(bob).rooms.get(name)!.connection
   const adaAtBob = machine.roster.of(ada.connectionId)!
-  const forgeries = () => clientOf(bob).drops.of('signature')
+  const forgeries = () => getClient(bob).drops.of('signature')
   const heard: unknown[] = []
   bobsRoom.channel('votes').on('message', (vote, { from }) => void heard.push([from.id, vote]))
 
@@ -45,7 +45,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
   const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
-  const { keys } = clientOf(eve).views.get(name)!.frames
+  const { keys } = getClient(eve).views.get(name)!.frames
   adaAtBob.metadata = (await keys.seal({ kind: 'presence', stream: 0, counter: 99, plaintext }))!
   listener.described(adaAtBob)
   await expect.poll(forgeries).toBe(2)
@@ -65,7 +65,7 @@ it("sends nothing to a peer that has been given the recipient's former connectio
   // This is the peer object that Ada's application still holds after Bob has left, and the edge has
   // reused his connection id.
   const to = {
-    id: clientOf(await openClient(edge.url)).parts.identity.id,
+    id: getClient(await openClient(edge.url)).parts.identity.id,
     connectionId: eve.connectionId,
   }
   const channel = rooms[0]!.channel('dm')
@@ -89,10 +89,10 @@ it("accepts no reply from a peer that has been given the recipient's former conn
   ]
 
   bob.channel('vote').on('message', () => 'yes')
-  const { channels } = clientOf(ada)
+  const { channels } = getClient(ada)
   const receive = channels.receive.bind(channels)
   channels.receive = (reply) => {
-    const endpoint = { id: clientOf(eve).parts.identity.id, connectionId: bob.connectionId }
+    const endpoint = { id: getClient(eve).parts.identity.id, connectionId: bob.connectionId }
     if (reply.kind === 'reply') {
       receive({ ...reply, endpoint, value: 'no!', handling: UNACKNOWLEDGED })
     }
@@ -110,7 +110,7 @@ it("offers no file to a peer that is given the recipient's connection id while t
   rooms[2]!
     .channel('files')
     .on('file', async (file) => void stolen.push(await (await file.accept()).text()))
-  const client = clientOf(ada)
+  const client = getClient(ada)
   const { links } = client
   const openStream = client.openStream.bind(client)
 

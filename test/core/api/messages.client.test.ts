@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import type { Channel, PeerId, Room, Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
@@ -380,7 +380,7 @@ describe('the signal of a request’s listener', () => {
     )
     const signals = await Promise.all(sides.map((side) => signalOn(side.channel('quiz'))))
     await sides[0]!.close()
-    const { links } = clientOf(clients[1])
+    const { links } = getClient(clients[1])
 
     // Skips the grace period.
     if (kind === 'client') {
@@ -405,7 +405,7 @@ describe('the signal of a request’s listener', () => {
     'keeps a cancelled request from being delivered, unless another peer cancelled it (%s)',
     async (how) => {
       const { ada, bob, name, clients } = await pair()
-      const { channels } = clientOf(clients[1]).views.get(name)!
+      const { channels } = getClient(clients[1]).views.get(name)!
       const receive = vi.spyOn(channels, 'receive').mockImplementation(() => {})
       const [abort, to] = [new AbortController(), ada.peers[0]!]
       void codeOf(ada.channel('quiz').request('old', { to, signal: abort.signal }))

@@ -2,7 +2,7 @@
 // linked to the client but are not in any room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
+import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import { getLinks } from '../../../client/core/internals.ts'
@@ -36,7 +36,7 @@ const sees = (room: Room, names: readonly string[]) =>
   expect.poll(() => room.peers.map(({ presence }) => presence.name).sort(), SLOW).toEqual(names)
 
 const drops = (waypost: Waypost, reason: string) =>
-  expect.poll(() => clientOf(waypost).drops.of(reason), SLOW)
+  expect.poll(() => getClient(waypost).drops.of(reason), SLOW)
 
 function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown[] {
   const inbox: unknown[] = []
@@ -62,7 +62,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const bob = await openClient(edge.url)
     expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
     expect(await codeOf(bob.join(name))).toBe('wrong-password')
-    expect(clientOf(ada.waypost).links.all.size).toBe(0)
+    expect(getClient(ada.waypost).links.all.size).toBe(0)
     const room = await bob.join(name, { password, presence: { name: 'Bob' } })
     await room.channel('chat').send('hello')
     await sees(ada.room, ['Bob'])
@@ -94,7 +94,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   it("deny a link to a peer that has copied a member's credentials", async () => {
     const name = newRoom()
     const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
-    const { credentials } = clientOf(members[0]!.waypost).rooms.get(name)!.membership
+    const { credentials } = getClient(members[0]!.waypost).rooms.get(name)!.membership
     const eve = await attack(name, credentials)
 
     const cy = await enter(name, 'Cy')
@@ -102,7 +102,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
 
     for (const { waypost } of [...members, cy]) {
       await drops(waypost, 'mac').toBe(1)
-      await expect.poll(() => clientOf(waypost).links.all.size).toBe(2)
+      await expect.poll(() => getClient(waypost).links.all.size).toBe(2)
     }
 
     expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
@@ -113,7 +113,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     async (isLinked) => {
       const name = newRoom()
       const eve = await enter(name, 'Eve')
-      const { credentials } = clientOf(eve.waypost).rooms.get(name)!.membership
+      const { credentials } = getClient(eve.waypost).rooms.get(name)!.membership
       await eve.room.close()
 
       const ada = await enter(name, 'Ada')
@@ -129,7 +129,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
       // The thief has Eve's identity and her old credentials, but not the password. Its client
       // stays in the room only if it sees a member that does not advertise a password.
       await attack(name, new Uint8Array())
-      const thief = clientOf(eve.waypost)
+      const thief = getClient(eve.waypost)
       const makeRoom = thief.makeRoom.bind(thief)
       thief.makeRoom = (room) => makeRoom(room, { credentials })
       const thiefsRoom = await eve.waypost.join(name)
@@ -205,8 +205,8 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const ada = clients[0]!
     const name = newRoom()
     const bob = await enter(name, 'Bob')
-    const { session, connectionId } = clientOf(bob.waypost).parts.identity
-    const { connection, members } = clientOf(ada).rooms.get(lobby)!
+    const { session, connectionId } = getClient(bob.waypost).parts.identity
+    const { connection, members } = getClient(ada).rooms.get(lobby)!
     connection.listener.arrived({ ...members[0]!, session, connectionId })
     expect((await ada.join(name, { password })).peers).toEqual([])
     await drops(ada, 'wrong-peer').toBe(1)
@@ -215,8 +215,8 @@ describe('room passwords', { timeout: 90_000 }, () => {
   it('are not needed to detect and hide a member whose session the edge has also assigned to another peer', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const other = await openRoom(edge.url, [{}])
-    const { session, connectionId } = clientOf(other.clients[0]!).parts.identity
-    const { connection, members } = clientOf(clients[0]!).rooms.get(lobby)!
+    const { session, connectionId } = getClient(other.clients[0]!).parts.identity
+    const { connection, members } = getClient(clients[0]!).rooms.get(lobby)!
     connection.listener.arrived({ ...members[0]!, session, connectionId })
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
@@ -289,16 +289,16 @@ it('a meeting leaves its room only when neither the application nor another meet
   guest.leave()
   first.leave()
   first.leave()
-  expect([...clientOf(ada).rooms.keys()]).toEqual([shared, hidden])
+  expect([...getClient(ada).rooms.keys()]).toEqual([shared, hidden])
 
   second.leave()
-  expect([...clientOf(ada).allRooms].map(({ name }) => name)).toEqual([shared])
+  expect([...getClient(ada).allRooms].map(({ name }) => name)).toEqual([shared])
 })
 
 it("a member that claims a password cannot lock a feature's room", async () => {
   const name = `waypost/test/${newRoom()}`
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  const { connection } = clientOf(eve).makeRoom(name)
+  const { connection } = getClient(eve).makeRoom(name)
   connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
   await meet(getFeatureHost(eve, 'test'), name).wait()
 
@@ -334,10 +334,10 @@ it.each([{}, { password }])(
     ]
 
     await bob.join(name, options)
-    const { connectionId } = clientOf(bob).parts.identity
+    const { connectionId } = getClient(bob).parts.identity
     expect(
       getLinks(getFeatureHost(ada, 'test')).openCircuit(
-        { id: clientOf(eve).parts.identity.id, connectionId },
+        { id: getClient(eve).parts.identity.id, connectionId },
         () => {},
       ),
     ).toBeDefined()

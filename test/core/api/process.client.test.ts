@@ -6,7 +6,7 @@ import WebSocketOfParty from 'partysocket/ws'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_RECONNECTING,
   KEEP_ALIVE_PING,
@@ -18,7 +18,7 @@ import { root } from '../../../scripts/paths.ts'
 import { newRoom, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { reportOf } from '../../support/report.ts'
 
 let edge: LocalEdge
@@ -184,7 +184,7 @@ describe('an unmodified partysocket', () => {
     } as const
 
     const url = `${edge.url.replace('http', 'ws')}/v1/rooms/${encodeURIComponent(name)}?network=default`
-    const socket = new WebSocketOfParty(url, await offerOf(hello), { minReconnectionDelay: 50 })
+    const socket = new WebSocketOfParty(url, await createSubprotocols(hello), { minReconnectionDelay: 50 })
     socket.binaryType = 'arraybuffer'
     const kinds: string[] = []
     const texts: unknown[] = []
@@ -192,7 +192,7 @@ describe('an unmodified partysocket', () => {
       if (!(data instanceof ArrayBuffer)) {
         texts.push(data)
       } else {
-        for (const frame of framesOf(new Uint8Array(data))) {
+        for (const frame of splitFrames(new Uint8Array(data))) {
           kinds.push(decode(frame).kind)
         }
       }

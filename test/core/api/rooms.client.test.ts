@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Peer, Room, RoomHost, Waypost } from '../../../client/index.ts'
-import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -40,7 +40,7 @@ describe('joining a room', () => {
     await member.next('roster')
     await (await openClient(edge.url)).join(name)
     const { hello } = await member.next('joined')
-    expect(typeOf(hello)).toBe('m1')
+    expect(readHandshakeType(hello)).toBe('m1')
     expect((await member.next('relay')).payload).toEqual(hello)
   })
 })

@@ -13,7 +13,7 @@ import {
   Ledger,
   NOTHING,
 } from '../../../protocol/core/edge/budget/machine.ts'
-import { quotaError, quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { quotaError, findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
@@ -121,7 +121,7 @@ describe('allowances', () => {
     expect(rows).toBeGreaterThan(0.98 * PAYER_BUDGET.rows)
     expect(rows).toBeLessThanOrEqual(PAYER_BUDGET.rows)
     expect(calls.count).toBeLessThan(200)
-    expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain(
+    expect(findQuotaProblem((results.at(-1) as PromiseRejectedResult).reason)).toContain(
       'this address',
     )
   })
@@ -160,9 +160,9 @@ describe('allowances', () => {
 
 it("recognises our quota errors and Cloudflare's, even when they are wrapped in another error", () => {
   const cloudflare = new Error('Exceeded allowed rows written in Durable Objects free tier.')
-  expect(quotaProblemOf(new Error('Failed query', { cause: cloudflare }))).toContain('rows written')
-  expect(quotaProblemOf(quotaError('used up'))).toBe('used up')
-  expect(quotaProblemOf(new Error('Network connection lost.'))).toBeUndefined()
+  expect(findQuotaProblem(new Error('Failed query', { cause: cloudflare }))).toContain('rows written')
+  expect(findQuotaProblem(quotaError('used up'))).toBe('used up')
+  expect(findQuotaProblem(new Error('Network connection lost.'))).toBeUndefined()
 })
 
 it('reports how far the budgets of payers have shrunk', () => {

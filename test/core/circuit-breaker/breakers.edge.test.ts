@@ -6,13 +6,13 @@ import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 async function joinRefusal(room: string) {
-  const join = joinOf()
-  const socket = RoomSocket.of(await upgrade(`/v1/rooms/${room}`, await offerOf(join)), join)
+  const join = createJoinFrame()
+  const socket = RoomSocket.of(await upgrade(`/v1/rooms/${room}`, await createSubprotocols(join)), join)
   return { code: (await refusedFor(socket)).code, frames: socket.frames }
 }
 

@@ -8,7 +8,7 @@ import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Server, serve } from '../../../bench/server.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 let edge: Server
 beforeAll(async () => {
@@ -52,7 +52,7 @@ describe('a WebSocket', () => {
       metadata: new Uint8Array(),
     } as const
 
-    for (const protocols of [await offerOf(join), [SUBPROTOCOL]]) {
+    for (const protocols of [await createSubprotocols(join), [SUBPROTOCOL]]) {
       const head = await answerTo(protocols)
       expect(head).toMatch(/^HTTP\/1\.1 101 /)
       expect(head).toContain(`Sec-WebSocket-Protocol: ${SUBPROTOCOL}`)

@@ -7,7 +7,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember, newJoin, roomUrl, type SocketLike } from '../../support/node-member.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 let edge: LocalEdge
 const members: NodeMember[] = []
@@ -32,7 +32,7 @@ function member(socket: SocketLike): NodeMember {
 describe('an unmodified partysocket', () => {
   const party = async (room: string) =>
     member(
-      new PartyWebSocket(roomUrl(edge.url, room), await offerOf(newJoin()), {
+      new PartyWebSocket(roomUrl(edge.url, room), await createSubprotocols(newJoin()), {
         minReconnectionDelay: 100,
         maxReconnectionDelay: 500,
       }) as unknown as SocketLike,
@@ -41,7 +41,7 @@ describe('an unmodified partysocket', () => {
   it('joins a room, exchanges messages, and leaves', async () => {
     const alice = await party('party')
     await alice.next('welcome')
-    const bob = member(new WebSocket(roomUrl(edge.url, 'party'), await offerOf(newJoin())))
+    const bob = member(new WebSocket(roomUrl(edge.url, 'party'), await createSubprotocols(newJoin())))
     const { address } = await bob.next('welcome')
     expect((await bob.next('roster')).members.length).toBe(1)
     const { member: joined } = await alice.next('joined')
@@ -65,7 +65,7 @@ describe('an unmodified partysocket', () => {
     await edge.kill()
     await edge.up()
     await alice.next('welcome')
-    const bob = member(new WebSocket(roomUrl(edge.url, 'killed'), await offerOf(newJoin())))
+    const bob = member(new WebSocket(roomUrl(edge.url, 'killed'), await createSubprotocols(newJoin())))
     await bob.next('welcome')
     expect((await bob.next('roster')).members.length).toBe(1)
   })

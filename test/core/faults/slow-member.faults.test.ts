@@ -5,11 +5,11 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { UNREAD_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember, newJoin, roomUrl } from '../../support/node-member.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { RawSocket } from '../../support/raw-socket.ts'
 
 const CHUNK = 60_000
@@ -43,9 +43,9 @@ async function join(room: string): Promise<{ member: NodeMember; address: number
 }
 
 it('a slow member does not delay other members, and the edge queues only a limited amount of data for it', async () => {
-  const slow = await RawSocket.open(roomUrl(edge.url, 'slow'), await offerOf(newJoin()))
+  const slow = await RawSocket.open(roomUrl(edge.url, 'slow'), await createSubprotocols(newJoin()))
   sockets.push(slow)
-  const relayed = () => slow.messages.flatMap((message) => framesOf(message).map(decode))
+  const relayed = () => slow.messages.flatMap((message) => splitFrames(message).map(decode))
   await slow.until(() => relayed().some(({ kind }) => kind === 'welcome'))
   const [welcome] = relayed()
   const address = welcome?.kind === 'welcome' ? welcome.address : 0

@@ -9,7 +9,7 @@ import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.t
 import {
   encodePassRequest,
   makeClientChallenge,
-  socketOfRoom,
+  roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
 import {
   nonceSearcher,
@@ -18,15 +18,15 @@ import {
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId, deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { newJoin } from '../../support/node-member.ts'
-import { bidForPass, offerOf } from '../../support/passes.ts'
+import { bidForPass, createSubprotocols } from '../../support/passes.ts'
 import { type Tally, tallied } from './tally.ts'
 
 const ROOM_SIZE = 5
@@ -81,7 +81,7 @@ class Member {
     }
 
     socket.onMessage = (message) => {
-      for (const bytes of framesOf(message)) {
+      for (const bytes of splitFrames(message)) {
         this.#hear(decode(bytes.slice()))
       }
     }
@@ -94,7 +94,7 @@ class Member {
     person: number,
     offered?: string[],
   ): Promise<Member> {
-    const protocols = (offered ?? (await offerOf(newJoin()))).join(', ')
+    const protocols = (offered ?? (await createSubprotocols(newJoin()))).join(', ')
     const headers = { 'Sec-WebSocket-Protocol': protocols, 'CF-Connecting-IP': addressOf(person) }
     const socket = await openSocket(port, `/v1/rooms/${room}`, headers)
     const member = new Member(socket)
@@ -196,7 +196,7 @@ async function arrive(port: number, person: number): Promise<void> {
  */
 async function enter(port: number, person: number): Promise<Member> {
   const room = `visit-${person}`
-  const join = { ...newJoin(), peer: await peerIdOf(suite.hash, key.publicKey) }
+  const join = { ...newJoin(), peer: await derivePeerId(suite.hash, key.publicKey) }
   const bid = await bidForPass(suite.hash, 'http://localhost', 'default', key.publicKey)
   let challenge = makeClientChallenge(Date.now(), randomBytes)
 
@@ -210,7 +210,7 @@ async function enter(port: number, person: number): Promise<Member> {
     )
 
     while (!searcher.step(10_000)) {}
-    const socket = socketOfRoom(room, await sessionOf(suite.hash, join.peer, join.session))
+    const socket = roomSocketBinding(room, await deriveSessionId(suite.hash, join.peer, join.session))
     const request = await encodePassRequest(
       challenge,
       bid.audience,

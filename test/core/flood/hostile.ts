@@ -6,10 +6,10 @@ import { Agent, request } from 'node:http'
 import { connect, type Socket as TcpSocket } from 'node:net'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { newJoin } from '../../support/node-member.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 /** Percentage of connections that perform each kind of attack. */
 const KINDS = {
@@ -152,7 +152,7 @@ async function enter(attacker: Attacker, room: string): Promise<void> {
     held.splice(held.indexOf(socket), 1)
   }
   socket.onMessage = (message) => {
-    for (const bytes of framesOf(message)) {
+    for (const bytes of splitFrames(message)) {
       const frame = decode(bytes.slice())
       if (frame.kind === 'welcome') {
         count(attacker.kind, 'entered')
@@ -212,7 +212,7 @@ async function begin({ port, connections, perSecond, hasPasses }: Terms): Promis
     // Interleaves the kinds of attack, so that they are spread over the IP addresses.
     const kind = kinds[(number * 37) % kinds.length] as Kind
     const secret = kind === 'forged' ? { secret: 'B'.repeat(44) } : {}
-    const offered = (await offerOf(newJoin(), secret)).join(', ')
+    const offered = (await createSubprotocols(newJoin(), secret)).join(', ')
     attackers.push({ port, number, kind, offered, socket: undefined, silent: false })
   }
 

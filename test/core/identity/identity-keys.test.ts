@@ -3,11 +3,11 @@
 
 import { describe, expect, it } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { KEY_HEADER_BYTES, preimageOf } from '../../../protocol/core/crypto/identity-keys.ts'
+import { KEY_HEADER_BYTES, toIdPreimage } from '../../../protocol/core/crypto/identity-keys.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { compactVerifier } from '../../../protocol/core/identity/compact-signatures.ts'
-import { identityFromSeed, isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { identityFromSeed, isKeyOf, derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
 import { platformWith, random, suiteOf } from '../crypto/suites.ts'
@@ -48,7 +48,7 @@ describe.each(Object.entries(SUITES))('in the %s suite', async (_, suite) => {
   })
 
   it.each(mixedKeys)('a key with %s does not belong to the id', async (_, publicKey) => {
-    const preimage = await preimageOf(suite.hash, publicKey)
+    const preimage = await toIdPreimage(suite.hash, publicKey)
 
     expect(await isKeyOf(suite.hash, ada.id, publicKey)).toBe(false)
     expect(await compactVerifier(suite, ada.id, preimage)).toBeUndefined()
@@ -58,8 +58,8 @@ describe.each(Object.entries(SUITES))('in the %s suite', async (_, suite) => {
     const signature = await ada.key.sign(CONTEXT, MESSAGE)
     expect(await suite.signatures.verify(publicKey, CONTEXT, MESSAGE, signature)).toBe(false)
 
-    const id = await peerIdOf(suite.hash, publicKey)
-    const verifier = await compactVerifier(suite, id, await preimageOf(suite.hash, publicKey))
+    const id = await derivePeerId(suite.hash, publicKey)
+    const verifier = await compactVerifier(suite, id, await toIdPreimage(suite.hash, publicKey))
     const compact = await ada.key.signCompact(CONTEXT, MESSAGE)
     expect(await verifier?.verify(CONTEXT, MESSAGE, compact)).toBe(false)
   })

@@ -2,7 +2,7 @@
 // SQLite and, in a real browser, IndexedDB, so they cannot use a test runner. A failed check
 // throws.
 
-import type { Entry, Storage } from '../../../client/core/identity/storage.ts'
+import type { StorageEntry, Storage } from '../../../client/core/identity/storage.ts'
 
 export interface Opened {
   readonly storage: Storage
@@ -39,7 +39,7 @@ function expectThat(condition: boolean, what: string): void {
   }
 }
 
-const show = (entries: readonly Entry[]) =>
+const show = (entries: readonly StorageEntry[]) =>
   entries.map(([key, value]) => `${key}=${value.join('.')}`)
 
 async function expectEntries(storage: Storage, expected: Changes, folder = ''): Promise<void> {
@@ -154,7 +154,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
   'applies commits in call order, and makes each commit visible atomically': async (host) => {
     const { storage, release } = await host.open('alice')
     const commits: Promise<void>[] = []
-    const lists: Promise<readonly Entry[]>[] = []
+    const lists: Promise<readonly StorageEntry[]>[] = []
 
     for (let i = 0; i < 20; i++) {
       // Large values take longer to encrypt than the small ones after them.

@@ -5,7 +5,7 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { openPair, PageClient } from '../../support/page-client.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 const PRESENCE_TIMEOUT_MS = 4_000
 
@@ -105,7 +105,7 @@ describe('a page', () => {
 
         return { code, wasClean, tookMs: performance.now() - beganAtMs }
       },
-      [`${edge.url.replace('http', 'ws')}/v1/rooms/plain`, await offerOf(join)] as const,
+      [`${edge.url.replace('http', 'ws')}/v1/rooms/plain`, await createSubprotocols(join)] as const,
     )
 
     expect(end).toMatchObject({ wasClean: true })

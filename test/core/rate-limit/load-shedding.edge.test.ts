@@ -8,8 +8,8 @@ import {
 } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { newPeer } from '../../support/edge/socket.ts'
-import { offerOf, passFor } from '../../support/passes.ts'
-import { ask, codes, enters, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
+import { createSubprotocols, passFor } from '../../support/passes.ts'
+import { requestRoute, codes, openRoomSocket, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
@@ -25,18 +25,18 @@ describe('an overloaded isolate', () => {
       vi.mocked(Date.now).mockReturnValue(Date.now() + 1_000)
 
       for (let n = 0; n < 4; n++) {
-        expect((await ask('/v1/bootstrap')).status).toBe(200)
+        expect((await requestRoute('/v1/bootstrap')).status).toBe(200)
       }
 
       const from = newAddress()
       const before = earlyCount()
-      const asked = await codes(() => ask('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST + 3)
+      const asked = await codes(() => requestRoute('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST + 3)
       expect(asked).toEqual([
         ...Array(OVERLOAD_ADDRESS_BURST).fill(undefined),
         ...Array(3).fill('rate-limited'),
       ])
       expect(earlyCount()).toBe(before + 3)
-      const refused = await ask('/v1/bootstrap', {
+      const refused = await requestRoute('/v1/bootstrap', {
         from,
         headers: { Origin: 'https://app.example' },
       })
@@ -48,17 +48,17 @@ describe('an overloaded isolate', () => {
       expect(refused.headers.get('Access-Control-Allow-Origin')).toBe('*')
       expect(refused.headers.get('Access-Control-Expose-Headers')).toContain('Retry-After')
       expect(refused.headers.get('X-Request-Id')).toMatch(/^[0-9a-f-]{36}$/)
-      expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
 
       // Requests without a client IP address, such as those in local development, are not limited.
-      expect((await ask('/v1/bootstrap')).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap')).status).toBe(200)
     }))
 
   it('answers preflights, because a browser sends its pass only after the preflight succeeds', () =>
     deployedWith({ ...PRESSED, ORIGINS: 'https://app.example' }, async () => {
       const from = newAddress()
       const preflight = (Origin: string) =>
-        ask('/v1/turn', {
+        requestRoute('/v1/turn', {
           from,
           method: 'OPTIONS',
           headers: {
@@ -77,32 +77,32 @@ describe('an overloaded isolate', () => {
       ]
 
       for (let n = 0; n < 8; n++) {
-        await ask('/v1/bootstrap')
+        await requestRoute('/v1/bootstrap')
       }
 
       const within = seen(await preflight('https://app.example'))
       expect(within.slice(0, 2)).toEqual([204, 'https://app.example'])
 
       for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
-        await ask('/v1/bootstrap', { from })
+        await requestRoute('/v1/bootstrap', { from })
       }
 
       const before = earlyCount()
       expect(seen(await preflight('https://app.example'))).toEqual(within)
       expect(seen(await preflight('https://evil.example'))[1]).toBeNull()
       expect(earlyCount()).toBe(before)
-      expect((await ask('/v1/turn', { from, method: 'OPTIONS' })).code).toBe('rate-limited')
+      expect((await requestRoute('/v1/turn', { from, method: 'OPTIONS' })).code).toBe('rate-limited')
     }))
 
   it('limits peers with a valid pass individually instead of by IP address', () =>
     deployedWith(PRESSED, async () => {
       const from = newAddress()
       for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
-        await ask('/v1/bootstrap', { from })
+        await requestRoute('/v1/bootstrap', { from })
       }
 
       const upgrade = async (pass: { secret?: string; network?: string }) => {
-        const offered = await offerOf(newJoin(), pass)
+        const offered = await createSubprotocols(newJoin(), pass)
         const headers = {
           Upgrade: 'websocket',
           'Sec-WebSocket-Protocol': offered.join(', '),
@@ -115,11 +115,11 @@ describe('an overloaded isolate', () => {
       const forged = await upgrade({ secret: 'B'.repeat(44) })
       expect([forged.status, forged.webSocket]).toEqual([429, null])
       expect((await upgrade({ network: 'elsewhere' })).status).toBe(429)
-      const socket = await enters('pressed', { 'CF-Connecting-IP': from })
+      const socket = await openRoomSocket('pressed', { 'CF-Connecting-IP': from })
       expect((await socket.next('welcome')).kind).toBe('welcome')
       const peer = newPeer()
       const Authorization = `Bearer ${await passFor(peer)}.dG9rZW4` // A token may follow the pass.
-      const turns = () => ask('/v1/turn', { from, headers: { Authorization } })
+      const turns = () => requestRoute('/v1/turn', { from, headers: { Authorization } })
       const answered = await codes(turns, OVERLOAD_PEER_BURST + 1)
       expect(answered.slice(0, OVERLOAD_PEER_BURST)).not.toContain('rate-limited')
       expect(answered.at(-1)).toBe('rate-limited')
@@ -129,7 +129,7 @@ describe('an overloaded isolate', () => {
     deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       // The number of requests stays below the limit of Cloudflare’s own rate limiter.
-      const asked = await codes(() => ask('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST * 2)
+      const asked = await codes(() => requestRoute('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST * 2)
       expect(asked).not.toContain('rate-limited')
     }))
 })

@@ -9,10 +9,10 @@ import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
-import { addressOf } from '../../../workers/core/middleware/client-address.ts'
+import { getClientAddress } from '../../../workers/core/middleware/client-address.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
-import { ask, codes, enters, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
+import { requestRoute, codes, openRoomSocket, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
 import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
 
 const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
@@ -28,26 +28,26 @@ describe('a client IP address', () => {
   it('can use half of its burst allowance for reads, and all of it for critical requests', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
-      const reads = () => ask('/v1/bootstrap', { from })
+      const reads = () => requestRoute('/v1/bootstrap', { from })
       expect(await codes(reads, 6)).toEqual([...Array(5).fill(undefined), 'rate-limited'])
       const refused = await reads()
       expect([refused.status, refused.headers.get('Retry-After')]).toEqual([429, '1'])
       expect(refused.error.retryAfterMs).toBe(1_000)
-      const critical = () => ask('/metrics', { from })
+      const critical = () => requestRoute('/metrics', { from })
       expect(await codes(critical, 6)).toEqual([...Array(5).fill('admin-off'), 'rate-limited'])
-      expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
-      expect(await codes(() => ask('/v1/bootstrap'), 12)).toEqual(Array(12).fill(undefined))
+      expect((await requestRoute('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+      expect(await codes(() => requestRoute('/v1/bootstrap'), 12)).toEqual(Array(12).fill(undefined))
       vi.mocked(Date.now).mockReturnValue(Date.now() + 6_000)
       expect((await reads()).status).toBe(200)
     }))
 
   it('is identified by its first 64 bits if it is an IPv6 address', () =>
     deployedWith(ONE, async () => {
-      await codes(() => ask('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
-      expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe(
+      await codes(() => requestRoute('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
+      expect((await requestRoute('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe(
         'rate-limited',
       )
-      expect((await ask('/v1/bootstrap', { from: '2001:db8:1:3::1' })).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap', { from: '2001:db8:1:3::1' })).status).toBe(200)
     }))
 
   it.each([
@@ -62,7 +62,7 @@ describe('a client IP address', () => {
     ['', undefined],
   ])('such as %s is counted as %s', (address, counted) => {
     expect(
-      addressOf(
+      getClientAddress(
         new Request('https://edge.example', { headers: { 'CF-Connecting-IP': address } }) as never,
       ),
     ).toBe(counted)
@@ -70,13 +70,13 @@ describe('a client IP address', () => {
 
   it('that is local or missing is rate-limited on a self-hosted edge', () =>
     deployedWith({ ...ONE, SELF_HOSTED: 'true' }, async () => {
-      expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
+      expect((await codes(() => requestRoute('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
     }))
 
   it('has no limit if RATE_ADDRESS_PER_SECOND is 0', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
-      expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(
+      expect(await codes(() => requestRoute('/v1/bootstrap', { from }), 20)).toEqual(
         Array(20).fill(undefined),
       )
     }))
@@ -89,13 +89,13 @@ describe('a client IP address', () => {
         const difficulties: number[] = []
 
         for (let n = 0; n < 10; n++) {
-          const { text } = await ask('/v1/bootstrap?network=harder', { from })
+          const { text } = await requestRoute('/v1/bootstrap?network=harder', { from })
           difficulties.push((JSON.parse(text) as { difficulty: number }).difficulty)
         }
 
         expect(difficulties).toEqual([10, 10, 10, 10, 10, 11, 11, 12, 12, 12])
         const other = JSON.parse(
-          (await ask('/v1/bootstrap?network=harder', { from: newAddress() })).text,
+          (await requestRoute('/v1/bootstrap?network=harder', { from: newAddress() })).text,
         )
         expect(other.difficulty).toBe(10)
       },
@@ -107,14 +107,14 @@ describe('a client IP address', () => {
 
       // Plain requests do not count as sockets.
       for (let n = 0; n < 3; n++) {
-        await ask('/v1/bootstrap', { headers: from })
+        await requestRoute('/v1/bootstrap', { headers: from })
       }
 
       for (let n = 0; n < 2; n++) {
-        await (await enters(`many-${n}`, from)).welcomed()
+        await (await openRoomSocket(`many-${n}`, from)).welcomed()
       }
 
-      const third = await enters('many-2', from)
+      const third = await openRoomSocket('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
       expect((await third.closing()).reason).toMatch(/^edge-busy too many/)
     }))
@@ -122,7 +122,7 @@ describe('a client IP address', () => {
   it('has no socket limit if SOCKETS_PER_ADDRESS_MAX is 0', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 0 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
-      await (await enters('unlimited', from)).welcomed()
+      await (await openRoomSocket('unlimited', from)).welcomed()
     }))
 
   it('has its socket limit enforced by the room as well', () =>
@@ -160,8 +160,8 @@ describe('a client IP address', () => {
   it('has its sockets refused when it exceeds its rate limit', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
-      await codes(() => ask('/metrics', { from }), 10)
-      const socket = await enters('refused', { 'CF-Connecting-IP': from })
+      await codes(() => requestRoute('/metrics', { from }), 10)
+      const socket = await openRoomSocket('refused', { 'CF-Connecting-IP': from })
       expect(await socket.next('refusal')).toMatchObject({
         code: 'rate-limited',
         retryAfterMs: 2_000,
@@ -178,10 +178,10 @@ describe('per-network and per-peer limits', () => {
         TEST_RATE_LIMIT_LOCAL: 'true',
       },
       async () => {
-        const reads = () => ask('/v1/bootstrap?network=crowded')
+        const reads = () => requestRoute('/v1/bootstrap?network=crowded')
         expect((await codes(reads, 6)).at(-1)).toBe('rate-limited')
-        expect((await ask('/v1/bootstrap?network=quiet')).status).toBe(200)
-        expect((await ask('/v1/bootstrap?network=%20')).code).toBe('bad-name')
+        expect((await requestRoute('/v1/bootstrap?network=quiet')).status).toBe(200)
+        expect((await requestRoute('/v1/bootstrap?network=%20')).code).toBe('bad-name')
       },
     ))
 
@@ -191,7 +191,7 @@ describe('per-network and per-peer limits', () => {
       async () => {
         const asks = async (peer: Uint8Array) => {
           const headers = { Authorization: `Bearer ${await passFor(peer)}` }
-          return (await ask('/v1/turn', { headers })).status
+          return (await requestRoute('/v1/turn', { headers })).status
         }
         const [mallory, alice] = [newPeer(), newPeer()]
         const statuses: number[] = []
@@ -213,26 +213,26 @@ describe('Cloudflare’s rate limiter', () => {
 
       // The limiter allows 50 requests in each window of the real clock, which we cannot freeze. If
       // a new window begins meanwhile, one of the two still gets more than that.
-      const got = await codes(() => ask('/v1/bootstrap', { from }), 2 * 50 + 1)
+      const got = await codes(() => requestRoute('/v1/bootstrap', { from }), 2 * 50 + 1)
       expect(got.filter((code) => code === 'rate-limited').length).toBeGreaterThan(0)
-      expect((await ask('/health', { from })).status).toBe(200)
-      expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+      expect((await requestRoute('/health', { from })).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
     }))
 })
 
 describe('the request filter', () => {
   it('refuses an invalid or too large Content-Length without reading the body', async () => {
     const put = (length: string) =>
-      ask('/v1/rooms/lobby/lease', { method: 'POST', headers: { 'Content-Length': length } })
+      requestRoute('/v1/rooms/lobby/lease', { method: 'POST', headers: { 'Content-Length': length } })
     expect((await put(`${REQUEST_BYTES_MAX + 1}`)).code).toBe('too-large')
     expect((await put(`${REQUEST_BYTES_MAX}`)).code).not.toBe('too-large')
     expect((await put('-5')).code).toBe('malformed')
-    expect((await ask('/health', { method: 'PATCH' })).code).toBe('method-not-allowed')
+    expect((await requestRoute('/health', { method: 'PATCH' })).code).toBe('method-not-allowed')
   })
 
   it('allows only the origins listed in ORIGINS, and echoes the allowed origin in the CORS header', () =>
     deployedWith({ ORIGINS: 'https://app.example, https://other.example' }, async () => {
-      const page = (Origin: string) => ask('/v1/bootstrap', { headers: { Origin } })
+      const page = (Origin: string) => requestRoute('/v1/bootstrap', { headers: { Origin } })
       const ours = await page('https://app.example')
       expect([ours.status, ours.headers.get('Access-Control-Allow-Origin')]).toEqual([
         200,
@@ -246,29 +246,29 @@ describe('the request filter', () => {
 
       // The page can read its refusal, but nothing else.
       expect(theirs.headers.get('Access-Control-Allow-Origin')).toBe('*')
-      const health = await ask('/health', { headers: { Origin: 'https://evil.example' } })
+      const health = await requestRoute('/health', { headers: { Origin: 'https://evil.example' } })
       expect(health.headers.get('Access-Control-Allow-Origin')).toBeNull()
       expect((await page('https://edge.example')).status).toBe(200)
-      expect((await ask('/v1/bootstrap')).status).toBe(200)
-      const socket = await enters('pages', { Origin: 'https://evil.example' })
+      expect((await requestRoute('/v1/bootstrap')).status).toBe(200)
+      const socket = await openRoomSocket('pages', { Origin: 'https://evil.example' })
       expect((await refusedFor(socket)).code).toBe('forbidden')
-      await (await enters('pages', { Origin: 'https://app.example' })).welcomed()
+      await (await openRoomSocket('pages', { Origin: 'https://app.example' })).welcomed()
     }))
 
-  const from = (country?: string, asn?: number) => ask('/v1/bootstrap', { cf: { country, asn } })
+  const from = (country?: string, asn?: number) => requestRoute('/v1/bootstrap', { cf: { country, asn } })
 
   it('allows or denies countries, and refuses unknown countries if there is an allow-list', async () => {
     await deployedWith({ COUNTRIES: 'DE,FR' }, async () => {
       expect((await from('DE')).status).toBe(200)
       expect((await from('US')).code).toBe('country-denied')
-      expect((await ask('/v1/bootstrap')).code).toBe('country-denied')
-      expect((await ask('/health')).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap')).code).toBe('country-denied')
+      expect((await requestRoute('/health')).status).toBe(200)
     })
 
     await deployedWith({ COUNTRIES: '!DE' }, async () => {
       expect((await from('DE')).code).toBe('country-denied')
       expect((await from('US')).status).toBe(200)
-      expect((await ask('/v1/bootstrap')).status).toBe(200)
+      expect((await requestRoute('/v1/bootstrap')).status).toBe(200)
     })
   })
 
@@ -285,7 +285,7 @@ describe('refusals', () => {
       counters.refusals.values.get(`code="${code}",over="${over}"`) ?? 0
     const all = () => [of('not-found', 'http'), of('bad-request', 'socket')]
     const before = all()
-    await ask('/nothing')
+    await requestRoute('/nothing')
     const response = await exports.default.fetch('https://edge.example/v1/rooms/a%0Ab', {
       headers: { Upgrade: 'websocket' },
     })

@@ -6,7 +6,7 @@ import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import worker from '../../../workers/index.ts'
-import { ask, enters, newAddress } from '../admission/gate-requests.edge.ts'
+import { requestRoute, openRoomSocket, newAddress } from '../admission/gate-requests.edge.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 /** Rate limits only slow this attack down, so the tests do without them. */
@@ -30,7 +30,7 @@ function limitSlots(slots: number) {
 /** Begins a request for a pass, whose body ends only when `finish` is called. */
 function beginRequest(from: string) {
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>()
-  const answer = ask('/v1/passes', { from, method: 'POST', body: readable })
+  const answer = requestRoute('/v1/passes', { from, method: 'POST', body: readable })
   const finish = async () => {
     await writable.close().catch(() => 'the edge has already refused the request')
     return answer
@@ -43,7 +43,7 @@ function beginRequest(from: string) {
 }
 
 async function health() {
-  const { status, text } = await ask('/health')
+  const { status, text } = await requestRoute('/health')
   return { http: status, ...JSON.parse(text) }
 }
 
@@ -54,7 +54,7 @@ it('lets others join while one address leaves its requests unfinished', () =>
     const attack = Array.from({ length: SLOTS + 8 }, () => beginRequest(attacker))
     await expect.poll(() => entered.mock.calls.length).toBeGreaterThanOrEqual(attack.length)
 
-    const socket = await enters('calm', { 'CF-Connecting-IP': newAddress() })
+    const socket = await openRoomSocket('calm', { 'CF-Connecting-IP': newAddress() })
     expect((await socket.next('welcome')).kind).toBe('welcome')
 
     const refused = await Promise.race(attack.map(({ answer }) => answer))
@@ -79,7 +79,7 @@ it('does not take a body that breaks off for a failure of its own', async () => 
 
 it('answers /health with 503 while it refuses requests for lack of capacity', async () => {
   const entered = limitSlots(0)
-  expect((await ask('/v1/bootstrap')).code).toBe('overloaded')
+  expect((await requestRoute('/v1/bootstrap')).code).toBe('overloaded')
   entered.mockRestore()
 
   expect(await health()).toMatchObject({ http: 503, status: 'overloaded' })

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
-import { recordOf } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import { readEpochRecord } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import {
   memberHash,
   presenceKey,
@@ -68,7 +68,7 @@ it('carries an epoch record, whose body must be one id', async () => {
   const record = { keyId: ada.hash, presenceId: key.id, seen: SEEN }
   const signed = await ada.cipher.signRecord(record)
 
-  expect(recordOf(readFrame(signed) as Frame)).toEqual(record)
+  expect(readEpochRecord(readFrame(signed) as Frame)).toEqual(record)
   expect(readFrame(concat([signed, Uint8Array.of(0)]))).toBeUndefined()
   expect(readFrame(signed.subarray(0, -1))).toBeUndefined()
 })

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import {
-  audienceOf,
+  deriveAudience,
   linkProof,
   passwordProof,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
@@ -17,7 +17,7 @@ it('has the golden proofs and audience', async () => {
   expect({
     credentials: hex(passwordProof(key, ada)),
     link: hex(linkProof(key, ada, bob)),
-    audience: audienceOf(key),
+    audience: deriveAudience(key),
   }).toMatchInlineSnapshot(`
     {
       "audience": 39084861615126,

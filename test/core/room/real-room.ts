@@ -4,8 +4,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
-import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { connect } from '../../support/connect.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -41,7 +41,7 @@ function meterSockets() {
     override send(data: Parameters<WebSocket['send']>[0]): void {
       if (data instanceof Uint8Array) {
         total.messages++
-        total.handshakes += [...framesOf(data)].filter(isHandshakeAnswer).length
+        total.handshakes += [...splitFrames(data)].filter(isHandshakeAnswer).length
         this.#count(data.length)
       }
 
@@ -61,7 +61,7 @@ function meterSockets() {
 }
 
 function isHandshakeAnswer(frame: Uint8Array): boolean {
-  return frame[0] === FRAME.relay && typeOf(frame.subarray(PAYLOAD_AT)) === 'm2'
+  return frame[0] === FRAME.relay && readHandshakeType(frame.subarray(PAYLOAD_AT)) === 'm2'
 }
 
 async function waitUntil(what: string, isDone: () => boolean): Promise<void> {

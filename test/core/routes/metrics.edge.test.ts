@@ -4,8 +4,8 @@ import { env, exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 const TOKEN = 'A'.repeat(43)
@@ -109,8 +109,8 @@ describe('GET /metrics', () => {
   it('counts accepted and refused sockets, with the reasons', async () => {
     const before = await Metrics.read()
     await (await RoomSocket.join('counted')).welcomed()
-    const join = joinOf()
-    const offered = await offerOf(join, { expiresAtMs: 1 })
+    const join = createJoinFrame()
+    const offered = await createSubprotocols(join, { expiresAtMs: 1 })
     await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/counted', offered), join))
     const metrics = await Metrics.read()
     const route = '/v1/rooms/:room'

@@ -22,9 +22,9 @@ import {
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { joinOf } from '../../support/edge/socket.ts'
+import { createJoinFrame } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
 /**
@@ -58,7 +58,7 @@ function readerOf(stream: ReadableStream | null) {
 async function open(room: string, subprotocols?: readonly string[], headers = {}) {
   const body = JSON.stringify({
     path: `v1/rooms/${room}`,
-    subprotocols: subprotocols ?? (await offerOf(joinOf())),
+    subprotocols: subprotocols ?? (await createSubprotocols(createJoinFrame())),
   })
 
   return readerOf(
@@ -85,7 +85,7 @@ const isClose = (event: TunnelEvent) => 'code' in event
 async function addSocket(key: string, socket: number, path: string, headers = {}) {
   await fetchDescribed(`${ORIGIN}/v1/tunnels/sockets`, {
     method: 'POST',
-    body: JSON.stringify({ path, subprotocols: await offerOf(joinOf()) }),
+    body: JSON.stringify({ path, subprotocols: await createSubprotocols(createJoinFrame()) }),
     headers: { ...headers, Authorization: `Bearer ${key}.${socket}` },
   })
 }

@@ -14,7 +14,7 @@ import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { MessageType } from '../../../protocol/core/session/handshake/header.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
-import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import { simulatedTime } from '../../sim/simulated-time.ts'
 import { World } from '../../sim/simulator.ts'
@@ -197,7 +197,7 @@ export class LinkPair {
   }
 
   #carry(from: Party, path: PathName, channel: ChannelName, bytes: Uint8Array): void {
-    const kind = bytes[0] === 0x57 ? (typeOf(bytes) ?? 'record') : 'record'
+    const kind = bytes[0] === 0x57 ? (readHandshakeType(bytes) ?? 'record') : 'record'
     this.#queue.push({ from, to: this.other(from), path, channel, kind, bytes: bytes.slice() })
   }
 

@@ -3,7 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
 import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
-import { messagesOf } from '../../../protocol/core/wire/batch.ts'
+import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {
   const received: Uint8Array[] = []
@@ -25,8 +25,8 @@ it("does not give a member another member's batch that begins with the same broa
   batcher.send(bob.connection, forBob)
   batcher.end()
 
-  expect(ada.received).toEqual(messagesOf([broadcast, forAda]))
-  expect(bob.received).toEqual(messagesOf([broadcast, forBob]))
+  expect(ada.received).toEqual(packMessages([broadcast, forAda]))
+  expect(bob.received).toEqual(packMessages([broadcast, forBob]))
 })
 
 it('sends a large room’s frames in rounds, but holds back no frame for a single member', async () => {
@@ -46,7 +46,7 @@ it('sends a large room’s frames in rounds, but holds back no frame for a singl
   batcher.send(ada.connection, forAda!)
   batcher.end()
 
-  expect(ada.received).toEqual([first, ...messagesOf([second!, third!, forAda!])])
+  expect(ada.received).toEqual([first, ...packMessages([second!, third!, forAda!])])
   expect(bob.received).toEqual([first])
-  await expect.poll(() => bob.received).toEqual([first, ...messagesOf([second!, third!])])
+  await expect.poll(() => bob.received).toEqual([first, ...packMessages([second!, third!])])
 })

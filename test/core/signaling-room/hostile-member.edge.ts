@@ -1,13 +1,13 @@
 // A hostile room member that sends random and corrupted frames.
 
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import type { Random } from '../../sim/random.ts'
 import { mutatedFrame } from '../../support/edge/mutated-frame.ts'
 import { upgrade } from '../../support/edge/socket.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 
 const TYPES = Object.values(FRAME)
 const mutated = (random: Random, frame: Uint8Array) => mutatedFrame(random, frame, { types: TYPES })
@@ -162,7 +162,7 @@ export class Hostile {
       metadata,
     } as const
 
-    const { webSocket } = await upgrade(`/v1/rooms/${this.#room}`, await offerOf(join))
+    const { webSocket } = await upgrade(`/v1/rooms/${this.#room}`, await createSubprotocols(join))
     if (webSocket === null) {
       throw new Error('the edge did not open a socket')
     }
@@ -198,7 +198,7 @@ export class Hostile {
       return
     }
 
-    for (const frame of framesOf(new Uint8Array(data))) {
+    for (const frame of splitFrames(new Uint8Array(data))) {
       if (frame[0] !== FRAME.welcome) {
         continue
       }

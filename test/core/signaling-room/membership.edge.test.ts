@@ -3,20 +3,20 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { slotOf } from '../../../protocol/core/wire/member-address.ts'
-import { allSettled, joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
+import { allSettled, createJoinFrame, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
   it('keeps counting against the limit of its IP address', async () => {
     const clock = freezeClock()
-    const connect = async (join = joinOf()) => {
+    const connect = async (join = createJoinFrame()) => {
       const headers = {
         Upgrade: 'websocket',
         'CF-Connecting-IP': '203.0.113.77',
-        'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
+        'Sec-WebSocket-Protocol': (await createSubprotocols(join)).join(', '),
       }
 
       return RoomSocket.of(
@@ -26,7 +26,7 @@ describe('a reconnecting peer', () => {
     }
 
     await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
-      const join = joinOf()
+      const join = createJoinFrame()
       const [alice, bob] = [await connect(), await connect(join)]
       await Promise.all([alice.welcomed(), bob.welcomed()])
       clock.advance(60_000) // The same setting limits the new sockets per minute.
@@ -112,7 +112,7 @@ describe('a reconnecting peer', () => {
     await alice.next('left')
     const carol = await RoomSocket.join('slots')
     const after = await carol.welcomed()
-    expect(slotOf(after.address)).toBe(slotOf(address))
+    expect(addressSlot(after.address)).toBe(addressSlot(address))
     alice.send({ kind: 'relay', address, payload: utf8('for bob') })
     expect(await alice.next('undeliverable')).toEqual({
       kind: 'undeliverable',

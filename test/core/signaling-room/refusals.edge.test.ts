@@ -18,17 +18,17 @@ import {
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import {
   allSettled,
-  joinOf,
+  createJoinFrame,
   newPeer,
   RoomSocket,
   refusedFor,
   upgrade,
 } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
 
-const hello = await offerOf(joinOf())
+const hello = await createSubprotocols(createJoinFrame())
 /** A very low rate limit, which the tests exceed even on a slow machine. */
 const FEW_TOKENS = { ROOM_TOKENS_PER_SECOND: 1 }
 const fatal = (code: RefusalCode, reason: string = code) => ({
@@ -92,7 +92,7 @@ describe('refused upgrades', () => {
   })
 
   it('an upgrade is refused if the join is truncated', async () => {
-    const join = encode(joinOf())
+    const join = encode(createJoinFrame())
     const cut = JOIN_SUBPROTOCOL_PREFIX + toBase64url(join.subarray(0, join.length - 1))
     expect(
       await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/r', [SUBPROTOCOL, cut]))),

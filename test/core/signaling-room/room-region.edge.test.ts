@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { ORIGIN } from '../../support/edge/request.ts'
-import { joinOf } from '../../support/edge/socket.ts'
-import { offerOf } from '../../support/passes.ts'
+import { createJoinFrame } from '../../support/edge/socket.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { askWith, roomObject } from './rooms.edge.ts'
 
 it.each([
@@ -15,7 +15,7 @@ it.each([
   const getByName = (_: string, options: unknown) => asked.push(options) && roomObject('region')
   const headers = {
     Upgrade: 'websocket',
-    'Sec-WebSocket-Protocol': (await offerOf(joinOf())).join(', '),
+    'Sec-WebSocket-Protocol': (await createSubprotocols(createJoinFrame())).join(', '),
   }
   await askWith({ ROOM_REGION, ROOMS: { getByName } }, `${ORIGIN}/v1/rooms/region`, { headers })
   expect(asked).toEqual([expected])

@@ -4,11 +4,11 @@
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { allSettled, joinOf, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
-import { offerOf } from '../../support/passes.ts'
+import { allSettled, createJoinFrame, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
+import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 
 const CROWD = Number((env as unknown as { CROWD: string }).CROWD)
@@ -42,8 +42,8 @@ describe('a room', () => {
   })
 
   it('selects the Waypost subprotocol without echoing the join data', async () => {
-    const join = joinOf(newPeer(), { metadata: utf8('x') })
-    const response = await upgrade('/v1/rooms/protocol', await offerOf(join))
+    const join = createJoinFrame(newPeer(), { metadata: utf8('x') })
+    const response = await upgrade('/v1/rooms/protocol', await createSubprotocols(join))
     expect(response.status).toBe(101)
     expect(response.headers.get('Sec-WebSocket-Protocol')).toBe(SUBPROTOCOL)
     await RoomSocket.of(response, join).welcomed()
@@ -199,8 +199,8 @@ class Listener {
   #heard: () => void = () => {}
 
   static async join(room: string): Promise<Listener> {
-    const join = joinOf(newPeer(), { metadata: utf8('m'.repeat(250)) })
-    const response = await upgrade(`/v1/rooms/${room}`, await offerOf(join))
+    const join = createJoinFrame(newPeer(), { metadata: utf8('m'.repeat(250)) })
+    const response = await upgrade(`/v1/rooms/${room}`, await createSubprotocols(join))
     const listener = new Listener()
     response.webSocket!.addEventListener('message', ({ data }) =>
       listener.#hear(new Uint8Array(data as ArrayBuffer)),
@@ -224,7 +224,7 @@ class Listener {
   }
 
   #hear(message: Uint8Array): void {
-    for (const frame of framesOf(message)) {
+    for (const frame of splitFrames(message)) {
       const type = frame[0]!
       this.#counts.set(type, this.count(type) + 1)
 

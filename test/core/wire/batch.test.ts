@@ -6,9 +6,9 @@ import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import {
   BATCH_FRAMES_MAX,
-  framesOf,
+  splitFrames,
   MESSAGE_BYTES_MAX,
-  messagesOf,
+  packMessages,
   packMessage,
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
@@ -40,7 +40,7 @@ describe('packing frames into messages', () => {
   it('preserves the frames and their order', () => {
     fc.assert(
       fc.property(frameLists, (frames) => {
-        const out = messagesOf(frames).flatMap((message) => framesOf(message))
+        const out = packMessages(frames).flatMap((message) => splitFrames(message))
         expect(out.length).toBe(frames.length)
 
         for (const [i, frame] of out.entries()) {
@@ -53,12 +53,12 @@ describe('packing frames into messages', () => {
   it('keeps each message within its limits, and packs as many frames as fit', () => {
     fc.assert(
       fc.property(frameLists, (frames) => {
-        const messages = messagesOf(frames)
+        const messages = packMessages(frames)
         const bytesOf = (list: readonly Uint8Array[]) =>
           list.reduce((sum, frame) => sum + 2 + frame.length, 1)
 
         for (const [i, message] of messages.entries()) {
-          const inside = framesOf(message)
+          const inside = splitFrames(message)
           expect(message.length <= MESSAGE_BYTES_MAX && inside.length <= BATCH_FRAMES_MAX).toBe(
             true,
           )
@@ -67,7 +67,7 @@ describe('packing frames into messages', () => {
             continue
           }
 
-          expect(bytesOf([...inside, framesOf(next)[0]!])).toBeGreaterThan(MESSAGE_BYTES_MAX)
+          expect(bytesOf([...inside, splitFrames(next)[0]!])).toBeGreaterThan(MESSAGE_BYTES_MAX)
         }
       }),
     )
@@ -86,9 +86,9 @@ describe('packing frames into messages', () => {
           const cut = at % (frame.length + 1)
           return [frame.subarray(0, cut), frame.subarray(cut)]
         })
-        const whole = messagesOf(frames)[0]!
+        const whole = packMessages(frames)[0]!
         const put = packMessage(pieces, MESSAGE_BYTES_MAX, (bytes) => room.subarray(0, bytes))
-        expect(put.count).toBe(framesOf(whole).length)
+        expect(put.count).toBe(splitFrames(whole).length)
         expect(Buffer.compare(put.message, whole)).toBe(0)
         expect(put.message.buffer).toBe(room.buffer)
       }),
@@ -97,8 +97,8 @@ describe('packing frames into messages', () => {
 
   it('sends a single frame unchanged', () => {
     const frame = sized(10, 1)
-    expect(messagesOf([frame])[0]).toBe(frame)
-    expect(messagesOf([])).toEqual([])
+    expect(packMessages([frame])[0]).toBe(frame)
+    expect(packMessages([])).toEqual([])
   })
 
   it('puts at most 64 frames into a batch', () => {
@@ -108,7 +108,7 @@ describe('packing frames into messages', () => {
         ...Array.from({ length: count }, () => [0, 1, FRAME.sweep]).flat(),
       ])
 
-    expect(framesOf(packed(BATCH_FRAMES_MAX)).length).toBe(BATCH_FRAMES_MAX)
-    expect(() => framesOf(packed(BATCH_FRAMES_MAX + 1))).toThrow(WireError)
+    expect(splitFrames(packed(BATCH_FRAMES_MAX)).length).toBe(BATCH_FRAMES_MAX)
+    expect(() => splitFrames(packed(BATCH_FRAMES_MAX + 1))).toThrow(WireError)
   })
 })

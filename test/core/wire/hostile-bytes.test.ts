@@ -8,7 +8,7 @@ import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   FRAME,
   JOIN_SUBPROTOCOL_PREFIX,
@@ -33,7 +33,7 @@ const batches = fc
 describe.each([
   ['decode', decode, fc.oneof(frameLike, anyFrame.map(encode))],
   ['tryDecode', tryDecode, fc.oneof(frameLike, anyFrame.map(encode))],
-  ['framesOf', framesOf, fc.oneof(frameLike, batches)],
+  ['framesOf', splitFrames, fc.oneof(frameLike, batches)],
   ['decodeCbor', decodeCbor, bytes],
   ['unpackMember', unpackMember, records],
 ] as const)('%s', (_, read, inputs) => {

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { memberAddress, slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { memberAddress, addressSlot } from '../../../protocol/core/wire/member-address.ts'
 
 it('a member address contains its slot, for any session', () => {
   fc.assert(
@@ -12,7 +12,7 @@ it('a member address contains its slot, for any session', () => {
       fc.uint8Array({ minLength: 8, maxLength: 8 }),
       (slot, session) => {
         const address = memberAddress(slot, session)
-        expect(slotOf(address)).toBe(slot)
+        expect(addressSlot(address)).toBe(slot)
         expect(address).toBe(slot * 0x1_0000 + session[0]! * 0x100 + session[1]!)
       },
     ),

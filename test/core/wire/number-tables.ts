@@ -2,7 +2,7 @@
 // tables.
 
 import { describe, expect, it } from 'vitest'
-import { nameOf } from '../../../protocol/core/base/bytes.ts'
+import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 
 type Table = Readonly<Record<string, number>>
 
@@ -34,7 +34,7 @@ export function describeNumbers(
 
     it('can be looked up in their table, unlike unknown numbers', () => {
       for (let number = 0; number <= 0x1ff; number++) {
-        expect(nameOf(table, number)).toBe(
+        expect(lookUpName(table, number)).toBe(
           Object.entries(table).find(([, value]) => value === number)?.[0],
         )
       }

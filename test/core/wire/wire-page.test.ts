@@ -10,7 +10,7 @@ import {
   offeredJoin,
   offeredPass,
 } from '../../../protocol/core/room/upgrade-headers.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   DECLINE,
   FRAME,
@@ -112,7 +112,7 @@ describe('WIRE.md', () => {
 
   it.each([
     ['refused', decode],
-    ['refused-message', framesOf],
+    ['refused-message', splitFrames],
   ] as const)('names the right error for each %s block', (language, read) => {
     expect(rows(language).length).toBeGreaterThan(0)
     for (const { bytes, said, where } of rows(language)) {

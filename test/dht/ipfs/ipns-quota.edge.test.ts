@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
-import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
+import { requestRoute, newAddress } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 
@@ -31,7 +31,7 @@ async function newName(): Promise<(from: string, sequence?: bigint) => Promise<n
 
     const headers = { 'Content-Type': 'application/vnd.ipfs.ipns-record' }
     const init = { method: 'PUT', headers, body: marshalIPNSRecord(record) as never, from }
-    return (await ask(`/routing/v1/ipns/${name}?network=ipns-quota`, init)).status
+    return (await requestRoute(`/routing/v1/ipns/${name}?network=ipns-quota`, init)).status
   }
 }
 

@@ -13,7 +13,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { messagesOf } from '../../../protocol/core/wire/batch.ts'
+import { packMessages } from '../../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   joinBundle,
@@ -351,7 +351,7 @@ export class MailboxSocket {
       frames.push(encodeMail({ kind: 'signedPrekey', publicKey: signedPrekey }))
     }
 
-    for (const message of messagesOf(frames)) {
+    for (const message of packMessages(frames)) {
       this.sends(message)
     }
   }

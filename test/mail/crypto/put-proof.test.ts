@@ -18,7 +18,7 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
   checkAccess,
-  dayOf,
+  utcDayNumber,
   envelopeHash,
   mailResource,
   type ProofContext,
@@ -47,7 +47,7 @@ const deskOf = async (mailbox: Uint8Array): Promise<ProofContext> => ({
 const desk = await deskOf(mailbox)
 const BOTH = { keys, strangers: true }
 
-const day = dayOf(NOW_MS)
+const day = utcDayNumber(NOW_MS)
 async function access(key = keys[0] as Uint8Array, on = day, to = mailbox): Promise<Proof> {
   return { kind: 'access', day: on, mac: await accessMac(hash, key, to, on, ofEnvelope) }
 }

@@ -9,7 +9,7 @@ import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { flushMetrics } from '../../../workers/monitoring/isolate-report.ts'
 import { service } from '../../monitoring/network.edge.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { meterOf } from '../../support/edge/row-meter.ts'
+import { startRowMeter } from '../../support/edge/row-meter.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import { contactPut, idOf, type MailOwner, newOwner } from '../support/participants.ts'
@@ -187,7 +187,7 @@ describe('cost of mailbox statistics', () => {
 
     // The Worker's own report would add a row if it fell due during the measurement.
     await flushMetrics(env as never)
-    const rows = await meterOf(metricsObject())
+    const rows = await startRowMeter(metricsObject())
     const request = await contactPut(owner)
     await put(owner, request)
     await reaches('priced', { total: { depth: 1 } })

@@ -5,7 +5,7 @@ import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { meterOf } from '../../support/edge/row-meter.ts'
+import { startRowMeter } from '../../support/edge/row-meter.ts'
 import {
   contactPut,
   idOf,
@@ -32,7 +32,7 @@ const ENVELOPE_BYTES = 4_700
 /**
  * Counts the rows that a mailbox writes. queue-stats.edge.test.ts counts the rows for its metrics.
  */
-const meter = (owner: MailOwner) => meterOf(mailboxObject(owner.id, owner.network))
+const meter = (owner: MailOwner) => startRowMeter(mailboxObject(owner.id, owner.network))
 
 async function opened(): Promise<MailOwner> {
   const owner = await newOwner()

@@ -1,6 +1,6 @@
 // A mailbox socket for edge tests, which records the frames that it receives, in order.
 
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import {
@@ -49,7 +49,7 @@ export class MailSocket {
         this.pongs++
       } else {
         this.messages++
-        for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) {
+        for (const bytes of splitFrames(new Uint8Array(data as ArrayBuffer))) {
           this.frames.push(frameOf(bytes))
         }
       }

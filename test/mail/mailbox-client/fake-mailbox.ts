@@ -2,7 +2,7 @@
 // client's invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { messagesOf } from '../../../protocol/core/wire/batch.ts'
+import { packMessages } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode } from '../../../protocol/core/wire/frames.ts'
 import {
@@ -84,7 +84,7 @@ export class MailboxScenario extends SocketScenario<
   }
 
   saysTogether(...frames: MailFrame[]): this {
-    const messages = messagesOf(frames.map(encodeMail))
+    const messages = packMessages(frames.map(encodeMail))
     if (messages.length !== 1) {
       throw new Error('the frames do not fit in one message')
     }

@@ -4,7 +4,7 @@
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
   nonceSearcher,
@@ -14,7 +14,7 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type IdentityKey, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../../protocol/core/crypto/webcrypto.ts'
-import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SIGN_PREKEYS } from '../../../protocol/mail/crypto/labels.ts'
 import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
@@ -25,7 +25,7 @@ import {
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   accessMac,
-  dayOf,
+  utcDayNumber,
   envelopeHash,
   mailResource,
 } from '../../../protocol/mail/crypto/put-proof.ts'
@@ -52,7 +52,7 @@ export async function newOwner(
   seed = random(SIZES.signatureSeed),
 ): Promise<MailOwner> {
   const key = await nativeSignatures(subtle).signingKey(seed)
-  const id = await peerIdOf(hash, key.publicKey)
+  const id = await derivePeerId(hash, key.publicKey)
   return { key, id, text: peerIdText(id), network, accessKey: random(32) }
 }
 
@@ -74,7 +74,7 @@ export async function accessProof(
   mailbox: Uint8Array,
   accessKey: Uint8Array,
   envelope: Uint8Array,
-  day = dayOf(Date.now()),
+  day = utcDayNumber(Date.now()),
 ): Promise<Proof> {
   const mac = await accessMac(hash, accessKey, mailbox, day, await envelopeHash(hash, envelope))
   return { kind: 'access', day, mac }
@@ -92,7 +92,7 @@ export async function workProof(
     throw new Error('the challenge is malformed')
   }
 
-  const resource = await mailResource(hash, await audienceOf(hash, origin, network), mailbox)
+  const resource = await mailResource(hash, await hashAudience(hash, origin, network), mailbox)
   const place = await proofOfWorkBinding(hash, resource, await envelopeHash(hash, envelope))
   const searcher = nonceSearcher(sha256Block(), challenge, place, read.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000)) {}

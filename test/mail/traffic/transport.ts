@@ -1,7 +1,7 @@
 // The transport that the test senders and owners use to reach an edge. The same code runs in Node
 // over the network, and inside workerd, where objects can be evicted.
 
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import type { MailFrame } from '../../../protocol/mail/frames.ts'
@@ -42,7 +42,7 @@ export interface Transport {
 export type ReceivedFrame = MailFrame | Frame
 
 export function decodeFrames(message: Uint8Array): ReceivedFrame[] {
-  return framesOf(message).map((bytes) =>
+  return splitFrames(message).map((bytes) =>
     bytes[0] === FRAME.refusal || bytes[0] === FRAME.pass ? decode(bytes) : decodeMail(bytes),
   )
 }

@@ -21,7 +21,7 @@ import {
   publicationOf,
 } from '../../mail/support/participants.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { offerOf, passFor } from '../../support/passes.ts'
+import { createSubprotocols, passFor } from '../../support/passes.ts'
 
 export type Attack = (url: string) => Promise<boolean>
 
@@ -177,7 +177,7 @@ export const ATTACKS = {
 /** Opens a socket as a new peer. Resolves when the edge's first message arrives. */
 export async function openSocket(url: string, path: string): Promise<WebSocket> {
   const [peer, session, none] = [random(32), random(16), new Uint8Array()]
-  const offer = await offerOf({
+  const offer = await createSubprotocols({
     kind: 'join',
     version: WIRE_VERSION,
     peer,

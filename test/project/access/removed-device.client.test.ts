@@ -7,7 +7,7 @@ import { openDocument } from '../../../client/documents/index.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
-import { usersOf } from '../../../client/users/index.ts'
+import { getUsers } from '../../../client/users/index.ts'
 import { removeDevice, replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows } from '../../documents/helpers.ts'
 import { codeOf, newRoom } from '../../support/clients.ts'
@@ -31,9 +31,9 @@ async function stealPhone() {
   const token = await createToken(TOKEN_SECRET, { userId })
   const phone = await openUser(edge.url, userId, 1, { token: () => token })
   const laptop = await openUser(edge.url, userId, 2)
-  usersOf(phone).closeIfFatal = () => {}
+  getUsers(phone).closeIfFatal = () => {}
 
-  const phoneId = await usersOf(phone).deviceId()
+  const phoneId = await getUsers(phone).deviceId()
   return { userId, token, phone, laptop, removePhone: () => removeDevice(laptop, phoneId) }
 }
 

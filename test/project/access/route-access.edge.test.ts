@@ -8,7 +8,7 @@ import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../../client/server/index.ts'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
+import { hashAudience, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
@@ -22,7 +22,7 @@ import { mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import type { Route } from '../../../workers/core/feature.ts'
 import { helloOf } from '../../mail/edge/socket.edge.ts'
 import { ADMIN, ADMIN_TOKEN } from '../../support/edge/admin.ts'
-import { joinOf, newPeer } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
 import { passFor, readPass } from '../../support/passes.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { isSocket, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
@@ -277,7 +277,7 @@ async function requestBy(
   const shown = (credential ?? ownPass) + (token ? `.${toBase64url(utf8(token))}` : '')
   const offered = at.includes('mailboxes')
     ? mailSubprotocols(helloOf(), shown)
-    : joinSubprotocols(joinOf(pass?.[0]), shown)
+    : joinSubprotocols(createJoinFrame(pass?.[0]), shown)
   const credentials = isSocket(ROUTES[at] as Route)
     ? { 'Sec-WebSocket-Protocol': offered.join(', ') }
     : shown && { Authorization: `Bearer ${shown}` }
@@ -349,7 +349,7 @@ describe.each([
 describe("access table, for a thief who has broken the Ed25519 key of the data's owner", () => {
   async function compactRequest({ key }: Identity): Promise<Uint8Array<ArrayBuffer>> {
     const challenge = makeClientChallenge(Date.now(), random).bytes
-    const audience = await audienceOf(suite.hash, 'https://edge.example', 'default')
+    const audience = await hashAudience(suite.hash, 'https://edge.example', 'default')
     const signature = await key.signCompact(CONTEXTS.pass, concat([challenge, audience]))
 
     return concat([challenge, new Uint8Array(PROOF_OF_WORK_BYTES), key.preimage, signature])

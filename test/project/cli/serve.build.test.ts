@@ -33,7 +33,7 @@ import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
 import { openClient, openRoom } from '../../support/clients.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
-import { offerOf, TEST_SECRET } from '../../support/passes.ts'
+import { createSubprotocols, TEST_SECRET } from '../../support/passes.ts'
 import { findProgram } from '../../support/platforms/programs.ts'
 import { needs } from '../../support/requirements.ts'
 import { startBucket } from '../../support/seaweed.ts'
@@ -254,7 +254,7 @@ it('bounds the memory that unfinished messages hold', needs('Linux'), async () =
   const payload = Buffer.alloc(31 * 2 ** 20)
 
   for (let count = 0; count < 20; count++) {
-    const offered = await offerOf(newJoin(), { secret: edge.settings.PASS_SECRET as string })
+    const offered = await createSubprotocols(newJoin(), { secret: edge.settings.PASS_SECRET as string })
     const upgrade = get(`${edge.url}/v1/rooms/room${count}`, {
       headers: { ...UPGRADE_HEADERS, 'Sec-WebSocket-Protocol': offered.join() },
     })

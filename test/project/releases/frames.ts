@@ -2,7 +2,7 @@
 // again with the current code.
 
 import { vi } from 'vitest'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import {
   documentFrame,
@@ -67,7 +67,7 @@ export const SOCKET_ROUTES = Object.keys(SOCKETS)
 /** Returns each frame of a message, together with what the current code makes of it. */
 export function decodeMessage({ socket, base64 }: Omit<RecordedMessage, 'kinds'>) {
   const message = new Uint8Array(Buffer.from(base64, 'base64'))
-  const frames = socket === 'topics' ? [message] : framesOf(message)
+  const frames = socket === 'topics' ? [message] : splitFrames(message)
   return frames.map((original) => ({ original, ...SOCKETS[socket](original) }))
 }
 

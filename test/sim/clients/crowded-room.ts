@@ -5,7 +5,7 @@
 import type { WaypostClient } from '../../../client/core/client.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import type { LongRun, LongRunResult } from '../../support/long-run.ts'
 import {
   GOALS,
@@ -234,7 +234,7 @@ export class CrowdedRoom {
     const { rooms } = this.#product.clientOf(member.waypost) as WaypostClient
     const active = rooms.get(room.name)
     member.room = room
-    member.slot = slotOf(active?.connection.machine.address ?? 0)
+    member.slot = addressSlot(active?.connection.machine.address ?? 0)
 
     room.on('missed', () => this.missedEvents++)
     room.on('update', ({ presence }) => {

@@ -26,7 +26,7 @@ import type {
   WaypostError,
 } from '../../../client/index.ts'
 import type { runReplacement } from '../../../client/users/api.ts'
-import type { usersOf } from '../../../client/users/index.ts'
+import type { getUsers } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
@@ -78,7 +78,7 @@ interface Internals {
   readonly Y: typeof Y
   readonly getFeatureHost: typeof getFeatureHost
   readonly getEdges: typeof getEdges
-  readonly usersOf: typeof usersOf
+  readonly usersOf: typeof getUsers
   readonly moveDocuments: typeof moveDocuments
   readonly runReplacement: typeof runReplacement
   readonly OpenDocuments: typeof OpenDocuments

@@ -10,7 +10,7 @@ type Counted = Readonly<Record<'statements' | 'alarms', number>>
  * Starts counting for one object. The returned function reports the rows written since it was last
  * called.
  */
-export async function meterOf(stub: DurableObjectStub): Promise<() => Promise<Counted>> {
+export async function startRowMeter(stub: DurableObjectStub): Promise<() => Promise<Counted>> {
   const cursors: Cursor[] = []
   let alarms = 0
   await runInDurableObject(stub, (_, { storage }) => {

@@ -4,8 +4,8 @@
 
 import { exports } from 'cloudflare:workers'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { sessionOf } from '../../../protocol/core/identity/keys.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_NORMAL,
   type FrameKind,
@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
-import { hash, offerOf } from '../passes.ts'
+import { hash, createSubprotocols } from '../passes.ts'
 
 export interface CloseSeen {
   readonly code: number
@@ -50,7 +50,7 @@ export function newPeer(): Uint8Array {
   return peer
 }
 
-export function joinOf(peer = newPeer(), options: Omit<JoinOptions, 'network'> = {}): JoinFrame {
+export function createJoinFrame(peer = newPeer(), options: Omit<JoinOptions, 'network'> = {}): JoinFrame {
   return {
     kind: 'join',
     version: options.version ?? WIRE_VERSION,
@@ -113,7 +113,7 @@ export class RoomSocket {
 
   /** The session id that the other members see. */
   get session(): Promise<Uint8Array> {
-    return sessionOf(hash, this.peer, this.secret)
+    return deriveSessionId(hash, this.peer, this.secret)
   }
 
   static async join(
@@ -121,12 +121,12 @@ export class RoomSocket {
     peer = newPeer(),
     options: JoinOptions = {},
   ): Promise<RoomSocket> {
-    const join = joinOf(peer, options)
+    const join = createJoinFrame(peer, options)
     const network = options.network === undefined ? '' : `?network=${options.network}`
     const path = `/v1/rooms/${encodeURIComponent(room)}${network}`
 
     return RoomSocket.of(
-      await upgrade(path, await offerOf(join, { network: options.network })),
+      await upgrade(path, await createSubprotocols(join, { network: options.network })),
       join,
     )
   }
@@ -269,7 +269,7 @@ export class RoomSocket {
     }
 
     try {
-      for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) {
+      for (const bytes of splitFrames(new Uint8Array(data as ArrayBuffer))) {
         this.bytesRead += bytes.length
         const frame = decode(bytes)
         this.view.receive(frame)

@@ -7,7 +7,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
-import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   decode,
@@ -109,7 +109,7 @@ export class MaliciousRoom extends SignalingRoom {
       if (typeof data === 'string') {
         tap.outside.send(data)
       } else {
-        for (const frame of framesOf(new Uint8Array(data as ArrayBuffer))) {
+        for (const frame of splitFrames(new Uint8Array(data as ArrayBuffer))) {
           this.#deliver(decode(frame), tap)
         }
       }

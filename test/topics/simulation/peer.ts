@@ -12,7 +12,7 @@ import {
   RECONNECT_BASE_MS,
   RECONNECT_MAX_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { cellOf } from '../../../protocol/core/room/origin.ts'
+import { toGridCell } from '../../../protocol/core/room/origin.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
@@ -104,7 +104,7 @@ export class SimPeer implements RelayClient {
 
     // In the latency model's map, one millisecond of round-trip time corresponds to about two
     // thirds of a degree.
-    const square = cellOf(place.y * 0.3, place.x * 0.66)
+    const square = toGridCell(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
       cell: traits.cell ?? square,

@@ -2,7 +2,7 @@
 // runs the same topic with and without clusters, lets it settle, and then publishes without the
 // edge, because the mesh carries message bodies only then.
 
-import { cellOf } from '../../../protocol/core/room/origin.ts'
+import { toGridCell } from '../../../protocol/core/room/origin.ts'
 import { centreOf, measuredRoundTrips, oneWayMs } from '../../sim/latency.ts'
 import { Random } from '../../sim/random.ts'
 import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
@@ -40,7 +40,7 @@ function fitCells(roundTrips: readonly number[][]): number[] {
   }
 
   return points.map(([x, y, z]) =>
-    cellOf((Math.asin(z!) * 180) / Math.PI, (Math.atan2(y!, x!) * 180) / Math.PI),
+    toGridCell((Math.asin(z!) * 180) / Math.PI, (Math.atan2(y!, x!) * 180) / Math.PI),
   )
 }
 

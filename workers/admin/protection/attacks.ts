@@ -17,9 +17,9 @@ import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/limits.
 import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
 import { limitedAddress } from '../../core/middleware/client-address.ts'
-import { passHolderOf } from '../../core/middleware/load-shedding.ts'
-import { bearerOf, refuse, socketRefusalOf } from '../../core/refusal.ts'
-import { cfOf } from '../../core/region.ts'
+import { findPassHolder } from '../../core/middleware/load-shedding.ts'
+import { readBearer, refuse, getSocketRefusalCode } from '../../core/refusal.ts'
+import { getCfProperties } from '../../core/region.ts'
 import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
@@ -153,11 +153,11 @@ async function refuseUnlessExempt(
     return undefined
   }
 
-  if ((await passHolderOf(raw, c.env)) !== undefined) {
+  if ((await findPassHolder(raw, c.env)) !== undefined) {
     return undefined
   }
 
-  const token = bearerOf(raw)
+  const token = readBearer(raw)
   if (token !== undefined && (await isAdminToken(c, token))) {
     return undefined
   }
@@ -184,7 +184,7 @@ function attackThreshold(request: Request, env: Env): number {
 }
 
 function isCallersFault(response: Response): boolean {
-  const code = socketRefusalOf(response)
+  const code = getSocketRefusalCode(response)
   if (code !== undefined) {
     return !OWN_FAULTS.includes(code)
   }
@@ -200,7 +200,7 @@ function requestPattern(request: Request): Pattern {
 }
 
 function clientFingerprint(request: Request): string {
-  const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = cfOf(request)
+  const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = getCfProperties(request)
   const agent = request.headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
   return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
 }

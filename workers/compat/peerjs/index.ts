@@ -12,7 +12,7 @@ import {
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { sha256Of } from '../../core/admission-context.ts'
+import { hashText } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
@@ -77,7 +77,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
 
   // On a closed edge the id belongs to the user, so it survives a change of token.
   const userId = c.get('compat').access?.userId
-  const owner = await sha256Of(userId === undefined ? `token ${token}` : `user ${userId}`)
+  const owner = await hashText(userId === undefined ? `token ${token}` : `user ${userId}`)
   return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {
     [PEERJS_ID_HEADER]: id,
     [PEERJS_OWNER_HEADER]: toBase64url(owner),

@@ -1,7 +1,7 @@
 // The route of the WebTorrent tracker. docs/compat/tracker.md explains how to use it.
 
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
-import { shardOf } from '../../../protocol/core/base/names.ts'
+import { shardIndex } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
@@ -38,7 +38,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   // All sockets from one address go to the same object, so that it can limit how many that address
   // opens.
   const shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS)
-  const shard = shardOf(client.address ?? crypto.randomUUID(), shardCount)
+  const shard = shardIndex(client.address ?? crypto.randomUUID(), shardCount)
 
   return passSocket(c, env.TRACKERS, `${shard}`)
 }

@@ -6,12 +6,12 @@ import {
   type Access,
   type AccessNeed,
   accessProblem,
-  denialOf,
-  documentOf,
+  findDenial,
+  parseDocumentScope,
   type Right,
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
-import { type Lease, leaseLifetimeMs, leaseOf } from '../../../protocol/core/access/lease.ts'
+import { type Lease, leaseLifetimeMs, createLease } from '../../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -88,7 +88,7 @@ export async function grantLease(
   const validForMs = hasHook ? 0 : expiresAtMs - Date.now()
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
 
-  return leaseOf(peer, access, lifetimeMs, need)
+  return createLease(peer, access, lifetimeMs, need)
 }
 
 /**
@@ -143,7 +143,7 @@ export async function decideAccess(
   }
 
   c.set('access', access)
-  return denialOf(access, need, Date.now()) ?? access
+  return findDenial(access, need, Date.now()) ?? access
 }
 
 /**
@@ -151,7 +151,7 @@ export async function decideAccess(
  * access to that document, group rooms need the right `join`, and other internal rooms need `dht`.
  */
 function requiredAccess(network: string, right: Right | undefined, room?: string): AccessNeed {
-  const document = documentOf(room)
+  const document = parseDocumentScope(room)
   if (document !== undefined || room?.startsWith(GROUP_PREFIX)) {
     return { network, document, right: 'join' }
   }

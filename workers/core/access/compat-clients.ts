@@ -5,8 +5,8 @@
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { sha256Of } from '../admission-context.ts'
-import { payerOf } from '../budget.ts'
+import { hashText } from '../admission-context.ts'
+import { getPayer } from '../budget.ts'
 import { admitPeer, type CompatAccess, checkGrantedAccess, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
@@ -61,7 +61,7 @@ export async function admitCompatClient(
   // On an open edge there is no access to expire, so `untilMs` is undefined.
   const expiresAtMs = access?.expiresAt?.getTime() ?? Infinity
   const untilMs = access && Math.min(expiresAtMs, Date.now() + SOCKET_LIFETIME_MS)
-  const payer = await payerOf(c, access?.userId)
+  const payer = await getPayer(c, access?.userId)
   const client = {
     fingerprint: admissionFingerprint(c.env),
     untilMs,
@@ -77,7 +77,7 @@ export async function admitCompatClient(
 
 /** Returns the id under which the blacklist knows the user of a third-party client. */
 export function compatUserPeer(userId: string): Promise<Uint8Array> {
-  return sha256Of(`waypost/1 compat user ${userId}`)
+  return hashText(`waypost/1 compat user ${userId}`)
 }
 
 /** The token is in the query, because these clients cannot set headers. */

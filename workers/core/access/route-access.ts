@@ -19,7 +19,7 @@ import {
 } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
-import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
+import { readBearer, type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, grantLease, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 import { admitServer } from './server-credential.ts'
@@ -136,6 +136,6 @@ async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal 
 /** True if the credentials have the form `pass.token`, even if the token is empty. */
 function presentsToken(request: Request): boolean {
   const credentials =
-    offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
+    offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? readBearer(request)
   return credentials?.includes('.') === true
 }

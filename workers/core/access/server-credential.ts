@@ -4,7 +4,7 @@ import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/co
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { BEARER, bearerOf, type HttpRefusal } from '../refusal.ts'
+import { BEARER, readBearer, type HttpRefusal } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
 import { getLocalAccess } from './local-requests.ts'
@@ -51,7 +51,7 @@ function isCurrent(signedAtMs: number): boolean {
 
 /** Resolves to the time in the request's credential, if its signature is genuine. */
 async function readSignedTime(request: Request, env: Env): Promise<number | undefined> {
-  const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(request) ?? '') ?? []
+  const [, time, signature = ''] = CREDENTIAL.exec(readBearer(request) ?? '') ?? []
   const secret = settings(env).TOKEN_SECRET
   if (time === undefined || secret === '') {
     return undefined

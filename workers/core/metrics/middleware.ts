@@ -19,7 +19,7 @@ const failedRoutes = new WeakMap<Request, string>()
 /**
  * Returns the method and pattern of the route if the request failed because of a fault in the edge.
  */
-export const failedRouteOf = (request: Request) => failedRoutes.get(request)
+export const getFailedRoute = (request: Request) => failedRoutes.get(request)
 
 /**
  * Runs and measures the rest of the request. `start` receives the request's meter before any

@@ -3,7 +3,7 @@
 // bindings exactly as they would use the real ones.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_OPEN_MS,
@@ -156,7 +156,7 @@ function classifyFailure(error: unknown): CallResult {
 
   // A quota error must not open the breaker, because an open breaker would hide the cause and block
   // reads that still work.
-  if (quotaProblemOf(error) !== undefined) {
+  if (findQuotaProblem(error) !== undefined) {
     return 'refused'
   }
 

@@ -24,7 +24,7 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
     return undefined
   }
 
-  const address = addressOf(request)
+  const address = getClientAddress(request)
   if (address !== undefined) {
     return address
   }
@@ -74,7 +74,7 @@ export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
 }
 
 /** Returns the client's address, or undefined if it is unknown or a loopback address. */
-export function addressOf(request: Request): string | undefined {
+export function getClientAddress(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
   if (address === undefined || address === '' || isLoopback(address)) {
     return undefined

@@ -19,10 +19,10 @@ import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
-import { passCheck } from '../admission-context.ts'
+import { getPassKeys } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
-import { bearerOf, refuse } from '../refusal.ts'
+import { readBearer, refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
 import { limitedAddress, splitAddress } from './client-address.ts'
 import { requiredHeaders } from './response-headers.ts'
@@ -99,19 +99,19 @@ async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> 
     return false
   }
 
-  const peer = await passHolderOf(request, env)
+  const peer = await findPassHolder(request, env)
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }
 
 /** Returns the peer's network and id if the request carries a valid pass. */
-export async function passHolderOf(request: Request, env: Env): Promise<string | undefined> {
-  const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
+export async function findPassHolder(request: Request, env: Env): Promise<string | undefined> {
+  const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? readBearer(request)
   if (text === undefined) {
     return undefined
   }
 
   const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
-  const { hash, ring } = await passCheck(env)
+  const { hash, ring } = await getPassKeys(env)
   const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
 
   return typeof pass === 'string' ? undefined : `${network}/${peerIdText(pass.subject)}`

@@ -6,7 +6,7 @@ import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'
-import { cfOf } from '../region.ts'
+import { getCfProperties } from '../region.ts'
 import { settingsIfValid } from '../settings/settings.ts'
 import { isOwnOrigin } from './own-origin.ts'
 
@@ -78,7 +78,7 @@ function checkAllowLists(c: EdgeContext): Response | undefined {
     return refuse(c, 403, 'origin-denied', message, { headers })
   }
 
-  const { country, asn } = cfOf(c.req.raw)
+  const { country, asn } = getCfProperties(c.req.raw)
   if (!isAllowed(COUNTRIES, toOptionalText(country))) {
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')
   }

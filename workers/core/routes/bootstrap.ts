@@ -19,8 +19,8 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { ACCESS_MODES, accessMode } from '../access/authorization.ts'
 import { passChallenge } from '../admission.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
-import { addressOf, hashAddress } from '../middleware/client-address.ts'
-import { regionOf } from '../region.ts'
+import { getClientAddress, hashAddress } from '../middleware/client-address.ts'
+import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { hasTurn, stunOnly } from '../turn/provider.ts'
 
@@ -107,7 +107,7 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
 
 async function bootstrap(c: EdgeContext): Promise<Response> {
   const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
-  const region = regionOf(c.req.raw) || undefined
+  const region = getRequestRegion(c.req.raw) || undefined
   const featureAnswers = c.get('features').map((feature) => feature.bootstrap?.answer(c))
   const wire = { messageBytesMax: MESSAGE_BYTES_MAX, metadataBytesMax: METADATA_BYTES_MAX }
 
@@ -135,7 +135,7 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   const { PATH_CENTS_MAX: centsMax, TURN_KEY_ID } = c.get('settings')
   // Only Cloudflare's TURN service has a known price.
   const turnCents = TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS
-  if (addressOf(c.req.raw) === undefined) {
+  if (getClientAddress(c.req.raw) === undefined) {
     return { centsMax, turnCents }
   }
 

@@ -6,7 +6,7 @@
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
-import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
@@ -188,7 +188,7 @@ async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
 }
 
 function describeFailure(error: unknown): Pick<Check<never>, 'status' | 'reason'> {
-  const quotaProblem = quotaProblemOf(error)
+  const quotaProblem = findQuotaProblem(error)
   if (quotaProblem !== undefined) {
     return { status: 'quota', reason: quotaProblem }
   }

@@ -5,7 +5,7 @@
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { cellOf, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
+import { toGridCell, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import {
   JOIN_HEADER,
   NEW_PASS_HEADER,
@@ -14,7 +14,7 @@ import {
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
-import { cfOf, regionOf } from '../region.ts'
+import { getCfProperties, getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
@@ -54,7 +54,7 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
 
   const headers: Record<string, string> = {
     [JOIN_HEADER]: toBase64url(encode(join)),
-    [REGION_HEADER]: regionOf(c.req.raw),
+    [REGION_HEADER]: getRequestRegion(c.req.raw),
   }
 
   const newPass = c.get('newPass')
@@ -67,7 +67,7 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
 
 /** Puts the member's coarse location, provider and time of joining in front of its metadata. */
 async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
-  const { latitude, longitude, asn } = cfOf(c.req.raw)
+  const { latitude, longitude, asn } = getCfProperties(c.req.raw)
 
   // Members can tell whether they share a provider, but not which one it is.
   const providerHash =
@@ -75,7 +75,7 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   const [high = 0, middle = 0, low = 0] = providerHash
 
   const origin = encodeOrigin({
-    cell: cellOf(Number(latitude), Number(longitude)),
+    cell: toGridCell(Number(latitude), Number(longitude)),
     network: (high << 16) | (middle << 8) | low,
     joinedAtSeconds: Math.floor(Date.now() / 1_000),
   })

@@ -8,7 +8,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { leaseRoute } from '../access/authorization.ts'
-import { payerOf } from '../budget.ts'
+import { getPayer } from '../budget.ts'
 import type { EdgeContext, Namespace, Route, Routes } from '../feature.ts'
 import { addressTag } from '../middleware/client-address.ts'
 import { refuse } from '../refusal.ts'
@@ -109,7 +109,7 @@ export async function socketRequest(
   setSocketCaller(url, {
     fingerprint: admissionFingerprint(c.env),
     address: await addressTag(c.req.raw, c.env),
-    payer: await payerOf(c),
+    payer: await getPayer(c),
     peer: toBase64url(c.get('pass').subject),
   })
 

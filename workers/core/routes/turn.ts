@@ -14,7 +14,7 @@ import {
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
-import { regionOf } from '../region.ts'
+import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import {
   coturnServer,
@@ -125,7 +125,7 @@ async function issueCredentials(
     return typeof iceServers === 'string' ? iceServers : { iceServers }
   }
 
-  const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
+  const peer = { id: toBase64url(subject), region: getRequestRegion(c.req.raw) || undefined }
   const ranked = rankTurnServers(settings.TURN_URLS, settings.TURN_REGIONS, peer)
 
   // A browser reserves a port at each server in its list, so connections start with only the

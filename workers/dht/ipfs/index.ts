@@ -16,7 +16,7 @@ import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/t
 import { hash } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { regionOf } from '../../core/region.ts'
+import { getRequestRegion } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
 import { parseCid, parseKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
@@ -130,7 +130,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
     return refuseBadKey(c)
   }
 
-  const near = regionOf(c.req.raw)
+  const near = getRequestRegion(c.req.raw)
   const [answer] = await queryShards(c, [
     { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...parsed },
   ])

@@ -9,7 +9,7 @@ import type { FileResult, RoomFileOptions, To } from '../../api.ts'
 import { TIMER_MAX_MS } from '../../base/clock.ts'
 import { report } from '../../base/listeners.ts'
 import { checkDuration, checkOptions } from '../../base/options.ts'
-import { contactOf, type Endpoint } from '../../base/types.ts'
+import { toContact, type Endpoint } from '../../base/types.ts'
 import { openSuite } from '../../identity/identity.ts'
 import { isList, sendToEach } from '../recipients.ts'
 import { checkSignal, findRecipient, type TransferOwner } from '../transfers.ts'
@@ -109,7 +109,7 @@ async function prepareUploads(
   const fractions = new Map<Endpoint, number>()
 
   return async (endpoint: Endpoint): Promise<FileResult> => {
-    const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
+    const recipient = { ...toContact(endpoint), connectionId: endpoint.connectionId }
     const upload = new Upload(call, endpoint, (fraction) => {
       fractions.set(endpoint, fraction)
       onProgress?.(average([...fractions.values()]))

@@ -19,7 +19,7 @@ import {
   type Cost,
   covers,
   type Draw,
-  dayOf,
+  utcDayNumber,
   hasReserve,
   NOTHING,
   plus,
@@ -226,7 +226,7 @@ export class Budget {
 
   /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
   #getAllowance(payer: number, { retentionDays }: Cost): Allowance {
-    const day = dayOf(this.#nowMs())
+    const day = utcDayNumber(this.#nowMs())
     if (day !== isolate.day) {
       isolate.day = day
       isolate.allowances = new Map()

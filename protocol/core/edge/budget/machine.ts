@@ -106,7 +106,7 @@ export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 export const NOTHING: Amount = { rows: 0, bytes: 0 }
 const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
 
-export function dayOf(nowMs: number): number {
+export function utcDayNumber(nowMs: number): number {
   return Math.floor(nowMs / DAY_MS)
 }
 
@@ -243,7 +243,7 @@ export class Ledger {
    */
   restored(bytes: number, nowMs: number): void {
     const { expiring } = this.state
-    const expiresOn = dayOf(nowMs) + RESTORED_DAYS
+    const expiresOn = utcDayNumber(nowMs) + RESTORED_DAYS
     expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
   }
 
@@ -345,7 +345,7 @@ export class Ledger {
   /** On a new day, resets the daily budgets and forgets the bytes that have expired. */
   #advanceDay(nowMs: number): void {
     const { state } = this
-    const day = dayOf(nowMs)
+    const day = utcDayNumber(nowMs)
     if (day <= state.day) {
       return
     }

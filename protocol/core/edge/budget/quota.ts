@@ -14,7 +14,7 @@ export function quotaError(problem: string): Error {
 }
 
 /** Returns what has run out, or undefined if the error has another cause. */
-export function quotaProblemOf(error: unknown): string | undefined {
+export function findQuotaProblem(error: unknown): string | undefined {
   if (!(error instanceof Error)) {
     return undefined
   }
@@ -29,14 +29,14 @@ export function quotaProblemOf(error: unknown): string | undefined {
   }
 
   // Drizzle wraps storage errors, so check the cause too.
-  return quotaProblemOf(error.cause)
+  return findQuotaProblem(error.cause)
 }
 
 /**
  * Recognises the page with error 1027, which Cloudflare sends without running the Worker. Returns
  * undefined for any other response.
  */
-export function quotaProblemOfResponse(status: number, body: string): string | undefined {
+export function findQuotaProblemInResponse(status: number, body: string): string | undefined {
   const isLimit = status === 429 && /(?:error code:|Error) 1027\b/.test(body)
   return isLimit ? "Cloudflare's Free plan has reached its limit for Worker requests" : undefined
 }

@@ -17,7 +17,7 @@ import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../reconnecting-socket/types.ts'
-import { tryFramesOf } from '../../wire/batch.ts'
+import { trySplitFrames } from '../../wire/batch.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,
@@ -403,7 +403,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     this.#receivedAtMs = receivedAtMs
 
-    const frames = tryFramesOf(bytes)
+    const frames = trySplitFrames(bytes)
     if (frames === undefined) {
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }

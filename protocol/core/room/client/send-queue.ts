@@ -16,7 +16,7 @@ import {
   BATCH_FRAMES_MAX,
   FRAME_LENGTH_BYTES,
   MESSAGE_BYTES_MAX,
-  messagesOf,
+  packMessages,
 } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { extraByteCost, extraTokenCost } from '../prices.ts'
@@ -159,7 +159,7 @@ export class SendQueue {
       this.#tokensPaidUntilMs = tokens.paidUntilMs
       this.#bytesPaidUntilMs = bytes.paidUntilMs
       this.#dequeue(batch)
-      messages.push(...messagesOf(batch.frames))
+      messages.push(...packMessages(batch.frames))
     }
 
     return messages

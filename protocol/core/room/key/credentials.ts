@@ -12,7 +12,7 @@ const NONCE_BYTES = 16
 const PROOF_OFFSET = SIZES.idPreimage + NONCE_BYTES
 
 /** An endpoint in a room, with the credentials that it presented when it joined. */
-export interface Presenter {
+export interface EndpointCredentials {
   readonly peer: Uint8Array
   readonly session: Uint8Array
   readonly credentials: Uint8Array
@@ -27,17 +27,17 @@ export function newCredentials(suite: Pick<Suite, 'random'>, preimage: Uint8Arra
  * A guest has joined only to reach somebody, for example for a download. It has no presence, holds
  * no room key and is never the host.
  */
-export function isGuest({ credentials }: Pick<Presenter, 'credentials'>): boolean {
+export function isGuest({ credentials }: Pick<EndpointCredentials, 'credentials'>): boolean {
   return credentials.length === 0
 }
 
 /** Returns the bytes whose hash is the member's peer id. */
-export function preimageOf(credentials: Uint8Array): Uint8Array {
+export function readPreimage(credentials: Uint8Array): Uint8Array {
   return credentials.subarray(0, SIZES.idPreimage)
 }
 
 /** The result is empty if the member joined without a password. */
-export function passwordProofOf(credentials: Uint8Array): Uint8Array {
+export function readPasswordProof(credentials: Uint8Array): Uint8Array {
   return credentials.subarray(PROOF_OFFSET)
 }
 
@@ -50,6 +50,6 @@ export function hasPasswordProof(credentials: Uint8Array): boolean {
  * Returns the bytes that identify one membership of an endpoint, from its join to its leave. The
  * README calls them `stay`. Both the member hash and the password proof cover them.
  */
-export function membershipBytes({ peer, session, credentials }: Presenter): Uint8Array {
+export function membershipBytes({ peer, session, credentials }: EndpointCredentials): Uint8Array {
   return concat([peer, session, credentials.subarray(0, PROOF_OFFSET)])
 }

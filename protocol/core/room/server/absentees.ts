@@ -18,7 +18,7 @@ import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { FORMER_HOLDER_MS } from '../key/limits.ts'
 import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
-import type { Endpoint, Member } from './member.ts'
+import type { Endpoint, ConnectedMember } from './member.ts'
 import type { StoredEntry } from './room-log.ts'
 
 /** Once this many endpoints are awaited, each witness is limited to `RESERVED_PER_WITNESS`. */
@@ -85,7 +85,7 @@ export class Absentees {
    * reveals nothing which the witness could not pass on itself. Returns true if the endpoint was
    * not awaited before.
    */
-  expect(endpoint: Endpoint, witness: Member, nowMs: number): boolean {
+  expect(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
     const known = this.find(endpoint, witness.audience)
     if (known !== undefined) {
       // Of several witnesses, the one that joined first allows the longest replay.
@@ -119,7 +119,7 @@ export class Absentees {
    * so that invented endpoints do not displace real ones. A ban does not refill it, which limits
    * the key changes that a witness forces by naming a banned peer.
    */
-  #countAgainstWitness(witness: Member, peer: Uint8Array): boolean {
+  #countAgainstWitness(witness: ConnectedMember, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)
     const pairKey = witnessKey + toBase64url(peer)
     const total = this.#namedCounts.get(witnessKey) ?? 0

@@ -9,28 +9,28 @@
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
-import type { Endpoint, Member } from './member.ts'
+import type { Endpoint, ConnectedMember } from './member.ts'
 
 /** The connected members. Only the host adds and removes them, when it performs effects. */
-export interface Members {
+export interface MemberDirectory {
   readonly count: number
   /** Looks up a member by its address in the room, which is not an IP address. */
-  at(address: number): Member | undefined
+  at(address: number): ConnectedMember | undefined
   /** The peer's connections: one for each of its tabs and devices. */
-  ofPeer(peer: Uint8Array): readonly Member[]
+  ofPeer(peer: Uint8Array): readonly ConnectedMember[]
   /** A slot is the part of an address that is reused after its member has left. */
   slotTaken(slot: number): boolean
-  all(): Iterable<Member>
+  all(): Iterable<ConnectedMember>
   /** When the member last pinged. Joining counts as a ping. */
-  lastPingMs(member: Member): number
+  lastPingMs(member: ConnectedMember): number
   /** Bytes sent to the member that it has not yet reported as read. */
-  unreadBytes(member: Member): number
+  unreadBytes(member: ConnectedMember): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
-  accessOf(member: Member): Uint8Array
+  accessOf(member: ConnectedMember): Uint8Array
   /** False if the member's lease lacks the right to send. */
-  maySend(member: Member): boolean
+  maySend(member: ConnectedMember): boolean
   /** The hash of the member's IP address. Empty if addresses are not limited. */
-  sourceOf(member: Member): string
+  sourceOf(member: ConnectedMember): string
 }
 
 /** The IP address that a join comes from. */
@@ -52,11 +52,11 @@ export type RoomInput =
       readonly source?: JoinSource | undefined
     }
   /** A member sent a binary message. The machine may write into `bytes`. */
-  | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
+  | { readonly kind: 'message'; readonly from: ConnectedMember; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
-  | { readonly kind: 'text'; readonly from: Member; readonly length: number }
+  | { readonly kind: 'text'; readonly from: ConnectedMember; readonly length: number }
   /** A member's socket closed with this WebSocket close code. */
-  | { readonly kind: 'disconnect'; readonly member: Member; readonly code: number }
+  | { readonly kind: 'disconnect'; readonly member: ConnectedMember; readonly code: number }
   /** A peer was banned. Each of its sockets gets a `close` input of its own. */
   | { readonly kind: 'ban'; readonly peer: Uint8Array }
   /**
@@ -67,14 +67,14 @@ export type RoomInput =
   /** The Worker has refused an endpoint that tried to reconnect. */
   | { readonly kind: 'refused'; readonly endpoint: Endpoint }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
-  | { readonly kind: 'slowReader'; readonly member: Member }
+  | { readonly kind: 'slowReader'; readonly member: ConnectedMember }
   /**
    * A feature has closed the member's connection. The member may return after `retryAfterMs`, or
    * never if that is 0.
    */
   | {
       readonly kind: 'close'
-      readonly member: Member
+      readonly member: ConnectedMember
       readonly code: RefusalCode
       readonly retryAfterMs: number
     }
@@ -84,38 +84,38 @@ export type RoomEffect =
    * Make the joining socket the member's connection. If the member already has a socket, close the
    * old one.
    */
-  | { readonly kind: 'accept'; readonly member: Member }
+  | { readonly kind: 'accept'; readonly member: ConnectedMember }
   /** Send the joining socket a refusal, then close it. */
   | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
-  | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
+  | { readonly kind: 'send'; readonly to: ConnectedMember; readonly frame: Uint8Array }
   /**
    * Send the frame to all other members. If `lossy` is set, skip those that have too many unread
    * bytes.
    */
   | {
       readonly kind: 'sendAll'
-      readonly except: Member | undefined
+      readonly except: ConnectedMember | undefined
       readonly frame: Uint8Array
       readonly lossy: boolean
       /** Restricts the recipients to the members for which this returns true. */
-      readonly only?: (member: Member) => boolean
+      readonly only?: (member: ConnectedMember) => boolean
     }
   /** Remove the member's socket. With a `code`, send a refusal and close the socket. */
   | ({
       readonly kind: 'remove'
-      readonly member: Member
+      readonly member: ConnectedMember
       readonly reason: RemovalReason
     } & RemovalNotice)
   /** The member has reported that it has read this many more bytes. */
-  | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
+  | { readonly kind: 'reduceUnread'; readonly member: ConnectedMember; readonly bytes: number }
   /** Find out whether this peer is banned, and report a `ban` if so. */
   | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
   /** Send the member a new pass. */
-  | { readonly kind: 'renewPass'; readonly member: Member }
+  | { readonly kind: 'renewPass'; readonly member: ConnectedMember }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
-  | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
+  | { readonly kind: 'featureMessage'; readonly from: ConnectedMember; readonly message: Uint8Array }
   /** Write the member's record to its socket attachment. */
-  | { readonly kind: 'save'; readonly member: Member }
+  | { readonly kind: 'save'; readonly member: ConnectedMember }
   /** Count dropped input in the metrics. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 

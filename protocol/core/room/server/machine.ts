@@ -23,7 +23,7 @@ import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { type Rate, take } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import { MESSAGE_BYTES_MAX, tryFramesOf } from '../../wire/batch.ts'
+import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
 import {
   ADDRESS_AT,
   CLOSE_GOING_AWAY,
@@ -42,7 +42,7 @@ import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   JoinSource,
-  Members,
+  MemberDirectory,
   RemovalNotice,
   RemovalReason,
   RoomEffect,
@@ -61,7 +61,7 @@ import {
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
-import { type Endpoint, type Member, setMetadata } from './member.ts'
+import { type Endpoint, type ConnectedMember, setMetadata } from './member.ts'
 import { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
 import { ownerKey } from './room-log.ts'
@@ -78,12 +78,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * (README.md, presence).
    */
   readonly wakeAtMs = undefined
-  readonly #members: Members
+  readonly #members: MemberDirectory
   readonly #config: RoomConfig
   /** How many bytes the edge writes in front of each member's metadata. 0 outside groups. */
   readonly #originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
-  readonly #removed = new WeakSet<Member>()
+  readonly #removed = new WeakSet<ConnectedMember>()
   /** Rate limits that all connections of a peer share. */
   readonly #appendedBytes: PeerBuckets
   readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
@@ -94,7 +94,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #effects: RoomEffect[] = []
 
   /** In a group, the metadata of each join begins with the member's origin (../origin.ts). */
-  constructor(members: Members, config: RoomConfig, isGroup = false) {
+  constructor(members: MemberDirectory, config: RoomConfig, isGroup = false) {
     this.#originBytes = isGroup ? ORIGIN_BYTES : 0
     this.#members = members
     this.#config = config
@@ -211,7 +211,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Interprets the code with which a member's socket has closed. */
-  #removalReason(member: Member, closeCode: number): RemovalReason {
+  #removalReason(member: ConnectedMember, closeCode: number): RemovalReason {
     switch (closeCode) {
       case CLOSE_NORMAL:
         return 'closed'
@@ -235,7 +235,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  #disconnect(member: Member, reason: RemovalReason, notice: RemovalNotice = {}): void {
+  #disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const state = this.#loadState()
     if (this.#removed.has(member)) {
       return
@@ -260,7 +260,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * Closes all sockets and forgets everything. Clients recover from this as from a crash.
    * `unlisted` are members that the host may no longer list.
    */
-  #restart(...unlisted: Member[]): void {
+  #restart(...unlisted: ConnectedMember[]): void {
     for (const member of [...unlisted, ...this.#members.all()]) {
       if (!this.#removed.has(member)) {
         this.#removed.add(member)
@@ -306,7 +306,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   // ---- messages from members --------------------------------------------------------------------
 
   /** Charges a WebSocket message to its sender, and handles the frames in it. */
-  #receiveMessage(from: Member, bytes: Uint8Array): void {
+  #receiveMessage(from: ConnectedMember, bytes: Uint8Array): void {
     const type = bytes[0] ?? 0
     if (bytes.length > MESSAGE_BYTES_MAX) {
       if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
@@ -325,7 +325,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return
     }
 
-    const frames = tryFramesOf(bytes)
+    const frames = trySplitFrames(bytes)
     if (frames === undefined) {
       if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
         this.#refuseFrame(from, 'malformed', type)
@@ -352,7 +352,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  #receiveFrame(from: Member, bytes: Uint8Array): void {
+  #receiveFrame(from: ConnectedMember, bytes: Uint8Array): void {
     const type = bytes[0] as number
 
     // These frames are forwarded without being decoded.
@@ -396,7 +396,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */
-  #relay(from: Member, bytes: Uint8Array): void {
+  #relay(from: ConnectedMember, bytes: Uint8Array): void {
     if (bytes.length < PAYLOAD_AT) {
       return this.#refuseFrame(from, 'malformed', bytes[0] as number)
     }
@@ -416,7 +416,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Adds a frame to the log, forwards it to the other members, and confirms it to its sender. */
-  #append(from: Member, { token, payload }: FrameOf<'append'>): void {
+  #append(from: ConnectedMember, { token, payload }: FrameOf<'append'>): void {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
     }
@@ -440,7 +440,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#sendToAudience(from, frame, { lossy: false })
 
     // Members with another password get only the position, so that they see no gap.
-    const hasOtherPassword = (member: Member) => member.audience !== audience
+    const hasOtherPassword = (member: ConnectedMember) => member.audience !== audience
     if ([...this.#members.all()].some(hasOtherPassword)) {
       const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
       this.#emit({
@@ -456,7 +456,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** A member without the right to send still takes its turn at replacing the room key. */
-  #mayAppend(from: Member, payload: Uint8Array): boolean {
+  #mayAppend(from: ConnectedMember, payload: Uint8Array): boolean {
     if (this.#members.maySend(from)) {
       return true
     }
@@ -464,7 +464,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return isEpochRecord(payload) && this.#readOnlyAppends.take(from.peer, 1, this.#nowMs).ok
   }
 
-  #broadcast(from: Member, bytes: Uint8Array): void {
+  #broadcast(from: ConnectedMember, bytes: Uint8Array): void {
     if (bytes.length < PAYLOAD_AT) {
       return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
     }
@@ -477,7 +477,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#sendToAudience(from, bytes, { lossy: true })
   }
 
-  #updateMetadata(from: Member, metadata: Uint8Array): void {
+  #updateMetadata(from: ConnectedMember, metadata: Uint8Array): void {
     if (metadata.length > METADATA_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.metadata)
     }
@@ -489,12 +489,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#sendToAudience(from, frame, { lossy: false })
   }
 
-  #sendToAudience(from: Member, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
-    const only = (member: Member) => member.audience === from.audience
+  #sendToAudience(from: ConnectedMember, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
+    const only = (member: ConnectedMember) => member.audience === from.audience
     this.#emit({ kind: 'sendAll', except: from, frame, lossy, only })
   }
 
-  #reportUndeliverable(from: Member, address: number, reason: UndeliverableReason): void {
+  #reportUndeliverable(from: ConnectedMember, address: number, reason: UndeliverableReason): void {
     this.#emit({ kind: 'drop', reason: reason === 'gone' ? 'no-such-member' : 'slow-receiver' })
     this.#send(from, { kind: 'undeliverable', address, reason })
   }
@@ -515,7 +515,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
-  #chargeSender(from: Member, tokenCost: number, byteCost: number, frameType: number): boolean {
+  #chargeSender(from: ConnectedMember, tokenCost: number, byteCost: number, frameType: number): boolean {
     const nowMs = this.#nowMs
     const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, tokenCost, nowMs)
     const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, byteCost, nowMs)
@@ -542,7 +542,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * Sends one refusal that says how long to wait, and closes the socket if it keeps exceeding the
    * limit.
    */
-  #rateLimit(from: Member, refusedType: number, retryAfterMs: number): void {
+  #rateLimit(from: ConnectedMember, refusedType: number, retryAfterMs: number): void {
     const nowMs = this.#nowMs
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
 
@@ -561,7 +561,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   #refuseFrame(
-    from: Member,
+    from: ConnectedMember,
     code: 'malformed' | 'unexpected' | 'too-large' | 'not-allowed',
     refusedType: number,
   ): void {
@@ -569,7 +569,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#send(from, { kind: 'refusal', code, refusedType, retryAfterMs: 0 })
   }
 
-  #send(to: Member, frame: Frame): void {
+  #send(to: ConnectedMember, frame: Frame): void {
     this.#emit({ kind: 'send', to, frame: encode(frame) })
   }
 

@@ -26,7 +26,7 @@ export interface RoomHeader {
 }
 
 /** The machine modifies the mutable fields in place, and then emits `save`. */
-export interface Member extends RosterMember {
+export interface ConnectedMember extends RosterMember {
   /** Equal for members with the same password. The room never reveals it. */
   readonly audience: number
   /** When the member's current socket joined. */
@@ -55,7 +55,7 @@ export interface Member extends RosterMember {
   share: Uint8Array
 }
 
-export function newMember(entry: RosterMember, nowMs: number, audience = 0): Member {
+export function newMember(entry: RosterMember, nowMs: number, audience = 0): ConnectedMember {
   return {
     ...entry,
     audience,
@@ -74,7 +74,7 @@ export function newMember(entry: RosterMember, nowMs: number, audience = 0): Mem
  * Replaces the member's metadata. In a group, its first `originBytes` bytes stay, because the edge
  * wrote them (../origin.ts).
  */
-export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): void {
+export function setMetadata(member: ConnectedMember, metadata: Uint8Array, originBytes: number): void {
   member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }
 
@@ -118,7 +118,7 @@ const FIXED_BYTES = SHARE_LENGTH_AT + 2
  * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
  * if it has the right length.
  */
-export function packMember(member: Member, previous?: Uint8Array): Uint8Array {
+export function packMember(member: ConnectedMember, previous?: Uint8Array): Uint8Array {
   const { credentials, metadata, share } = member
   const metadataAt = FIXED_BYTES + credentials.length
   const shareAt = metadataAt + metadata.length
@@ -147,7 +147,7 @@ export function packMember(member: Member, previous?: Uint8Array): Uint8Array {
  * Deserializes a member. Returns undefined if a deploy has changed the format, in which case the
  * member must join again.
  */
-export function unpackMember(record: Uint8Array): Member | undefined {
+export function unpackMember(record: Uint8Array): ConnectedMember | undefined {
   if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) {
     return undefined
   }

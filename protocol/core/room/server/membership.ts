@@ -21,13 +21,13 @@ import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   JoinSource,
-  Members,
+  MemberDirectory,
   RemovalNotice,
   RemovalReason,
   RoomEffect,
 } from './host-interface.ts'
 import { CONNECTIONS_OF_PEER_MAX } from './limits.ts'
-import { type Endpoint, type Member, newMember, setMetadata } from './member.ts'
+import { type Endpoint, type ConnectedMember, newMember, setMetadata } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
 import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
@@ -35,13 +35,13 @@ import type { ReconnectingMember } from './shares.ts'
 import { keepAliveIntervalMs, type WelcomeFlags, welcomeFrames } from './welcome.ts'
 
 export interface MembershipContext {
-  readonly members: Members
+  readonly members: MemberDirectory
   readonly config: RoomConfig
   readonly state: RoomState
   /** In a group, the metadata of each join begins with the member's origin (../origin.ts). */
   readonly originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
-  readonly removed: WeakSet<Member>
+  readonly removed: WeakSet<ConnectedMember>
   readonly replayedBytes: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
@@ -112,7 +112,7 @@ export class Membership {
   }
 
   /** Returns false if the room, or the peer's share of it, is full. */
-  #makePlaceFor(peer: Uint8Array, peerConnections: readonly Member[]): boolean {
+  #makePlaceFor(peer: Uint8Array, peerConnections: readonly ConnectedMember[]): boolean {
     const { removed, config } = this.#context
     const connectedCount = peerConnections.filter((member) => !removed.has(member)).length
     if (connectedCount >= CONNECTIONS_OF_PEER_MAX) {
@@ -172,13 +172,13 @@ export class Membership {
   }
 
   /** Moves a member to a new socket before the room has noticed that the old one is lost. */
-  #replaceSocket(member: Member, join: JoinFrame): void {
+  #replaceSocket(member: ConnectedMember, join: JoinFrame): void {
     // The new socket has not pinged yet, and the old join time would make the member expire.
     member.joinedAtMs = this.#context.nowMs
     this.#resume(member, join)
   }
 
-  #resume(member: Member, join: JoinFrame): void {
+  #resume(member: ConnectedMember, join: JoinFrame): void {
     const { originBytes, emit } = this.#context
     setMetadata(member, join.metadata.subarray(originBytes), originBytes)
 
@@ -187,7 +187,7 @@ export class Membership {
     this.#announce(encode({ kind: 'returned', member }), { except: member })
   }
 
-  #welcome(member: Member, join: JoinFrame, flags: WelcomeFlags): void {
+  #welcome(member: ConnectedMember, join: JoinFrame, flags: WelcomeFlags): void {
     const { config, state, replayedBytes, nowMs, emit } = this.#context
     const roster = [...this.#rosterFor(member)]
     const context = { config, state, roster, replayedBytes, nowMs }
@@ -201,7 +201,7 @@ export class Membership {
    * Records the endpoints that a member (the `witness`) knew before a restart, and still awaits.
    * They may have been banned in the meantime.
    */
-  expect(endpoints: readonly Endpoint[], witness: Member): void {
+  expect(endpoints: readonly Endpoint[], witness: ConnectedMember): void {
     const { removed, nowMs, emit } = this.#context
     if (removed.has(witness)) {
       return
@@ -215,7 +215,7 @@ export class Membership {
   }
 
   /** Lists the other members. In a group, a member also gets its own entry (../origin.ts). */
-  *#rosterFor(member: Member): Iterable<RosterMember> {
+  *#rosterFor(member: ConnectedMember): Iterable<RosterMember> {
     if (this.#context.originBytes > 0) {
       yield ownEntry(member)
     }
@@ -248,7 +248,7 @@ export class Membership {
   // ---- leaving ----------------------------------------------------------------------------------
 
   /** Removes a member's socket. The member leaves if it wanted to or was banned. */
-  disconnect(member: Member, reason: RemovalReason, notice: RemovalNotice = {}): void {
+  disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const { members, removed, nowMs, emit } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
     const access = members.accessOf(member)
@@ -311,7 +311,7 @@ export class Membership {
    * Disconnects the members that have been silent for the presence timeout, apart from `except`,
    * and removes those whose grace period is over.
    */
-  sweep(except: Member | undefined): void {
+  sweep(except: ConnectedMember | undefined): void {
     const { config, nowMs } = this.#context
     this.#state.expireEntries(nowMs)
 
@@ -329,7 +329,7 @@ export class Membership {
   }
 
   /** The grace period of a silent member began when its next ping went unanswered. */
-  #lostAtMs(member: Member, reason: RemovalReason): number {
+  #lostAtMs(member: ConnectedMember, reason: RemovalReason): number {
     const { config, nowMs } = this.#context
     if (reason !== 'vanished') {
       return nowMs
@@ -339,7 +339,7 @@ export class Membership {
     return Math.min(nowMs, nextPingAtMs + PONG_TIMEOUT_MS)
   }
 
-  #lastActivityMs(member: Member): number {
+  #lastActivityMs(member: ConnectedMember): number {
     return Math.max(this.#context.members.lastPingMs(member), member.activeAtMs)
   }
 
@@ -365,11 +365,11 @@ export class Membership {
     this.#announce(details.frame)
   }
 
-  #announce(frame: Uint8Array, { except }: { except?: Member } = {}): void {
+  #announce(frame: Uint8Array, { except }: { except?: ConnectedMember } = {}): void {
     this.#context.emit({ kind: 'sendAll', except, frame, lossy: false })
   }
 
-  #connectedMembers(): Member[] {
+  #connectedMembers(): ConnectedMember[] {
     const { members, removed } = this.#context
     return [...members.all()].filter((member) => !removed.has(member))
   }

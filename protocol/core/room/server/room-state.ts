@@ -11,9 +11,9 @@
 
 import { toBase64url } from '../../base/encoding.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import { slotOf } from '../../wire/member-address.ts'
+import { addressSlot } from '../../wire/member-address.ts'
 import { Absentees } from './absentees.ts'
-import type { Endpoint, Member, RoomHeader } from './member.ts'
+import type { Endpoint, ConnectedMember, RoomHeader } from './member.ts'
 import { RoomLog, type StoredEntry } from './room-log.ts'
 import { type ReconnectingMember, Shares } from './shares.ts'
 
@@ -63,7 +63,7 @@ export class RoomState {
    * Returns undefined if there is nothing to restore, or if a reconnecting member's record is
    * missing, in which case the room could never announce that member's leave.
    */
-  static restore(members: readonly Member[]): RoomState | undefined {
+  static restore(members: readonly ConnectedMember[]): RoomState | undefined {
     const headers = members.map((member) => member.header)
     const [header] = headers.sort(byNewestRevision)
     if (header === undefined) {
@@ -111,7 +111,7 @@ export class RoomState {
    * True if the member's header is newer than the one that we restored. That happens if its socket
    * was already closing when the object woke, so that we could not see it.
    */
-  isOutdatedBy(member: Member): boolean {
+  isOutdatedBy(member: ConnectedMember): boolean {
     return !this.#shares.has(member) && member.header.revision > this.#loadedRevision
   }
 
@@ -128,13 +128,13 @@ export class RoomState {
     return this.#lastConnectedAtMs
   }
 
-  addConnected(member: Member): void {
+  addConnected(member: ConnectedMember): void {
     member.header = this.#header()
     this.#shares.addHolder(member)
     this.#hasChanged = true
   }
 
-  removeConnected(member: Member): void {
+  removeConnected(member: ConnectedMember): void {
     this.#shares.removeHolder(member)
     this.#hasChanged = true
   }
@@ -159,14 +159,14 @@ export class RoomState {
 
   removeReconnecting(record: ReconnectingMember): void {
     this.#reconnecting.delete(endpointKey(record.member))
-    this.#reservedSlots.delete(slotOf(record.member.address))
+    this.#reservedSlots.delete(addressSlot(record.member.address))
     this.#shares.delete(record)
     this.#hasChanged = true
   }
 
   #holdPlace(record: ReconnectingMember): void {
     this.#reconnecting.set(endpointKey(record.member), record)
-    this.#reservedSlots.add(slotOf(record.member.address))
+    this.#reservedSlots.add(addressSlot(record.member.address))
     this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)
   }
 
@@ -176,7 +176,7 @@ export class RoomState {
   append(
     details: Pick<StoredEntry, 'sender' | 'frame'> & Partial<StoredEntry>,
     nowMs: number,
-    from?: Member,
+    from?: ConnectedMember,
   ): void {
     const position = ++this.#position
     const atMs = Math.floor(nowMs)
@@ -211,7 +211,7 @@ export class RoomState {
   // ---- saving -----------------------------------------------------------------------------------
 
   /** Writes all changes into the members' records, and returns the members that must be saved. */
-  commit(): Iterable<Member> {
+  commit(): Iterable<ConnectedMember> {
     const changed = new Set(this.#shares.commit())
     if (!this.#hasChanged) {
       return changed

@@ -9,7 +9,7 @@
 import * as t from '../../base/codec.ts'
 import { ROSTER_MEMBER, type RosterMember } from '../../wire/frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
-import type { Member } from './member.ts'
+import type { ConnectedMember } from './member.ts'
 import { entryBytes, ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
@@ -56,25 +56,25 @@ const RECORDS = t.list(RECORD)
 const RECONNECTING_FIXED_BYTES = 88
 
 interface Share {
-  readonly holder: Member
+  readonly holder: ConnectedMember
   /** Oldest first. */
   readonly records: Set<SharedRecord>
   bytes: number
 }
 
 export class Shares {
-  readonly #shares = new Map<Member, Share>()
+  readonly #shares = new Map<ConnectedMember, Share>()
   readonly #shareByRecord = new Map<SharedRecord, Share>()
   readonly #unsaved = new Set<SharedRecord>()
   /** The shares that the next `commit` must write. */
   readonly #changed = new Set<Share>()
 
   /** The connected members. */
-  holders(): Iterable<Member> {
+  holders(): Iterable<ConnectedMember> {
     return this.#shares.keys()
   }
 
-  has(member: Member): boolean {
+  has(member: ConnectedMember): boolean {
     return this.#shares.has(member)
   }
 
@@ -89,7 +89,7 @@ export class Shares {
   }
 
   /** Reads a member's share after hibernation, and returns its records. */
-  restore(holder: Member): readonly SharedRecord[] {
+  restore(holder: ConnectedMember): readonly SharedRecord[] {
     const share = this.#createShare(holder)
     const records = t.decode(RECORDS, holder.share)
     for (const record of records) {
@@ -101,7 +101,7 @@ export class Shares {
   }
 
   /** Gives a new member a share, and fills it with unsaved records, reconnecting members first. */
-  addHolder(holder: Member): void {
+  addHolder(holder: ConnectedMember): void {
     const share = this.#createShare(holder)
     const newestFirst = [...this.#unsaved].reverse()
     const reconnecting = newestFirst.filter(({ kind }) => kind === 'reconnecting')
@@ -115,7 +115,7 @@ export class Shares {
   }
 
   /** Moves the records of a member whose socket has closed to the other shares. */
-  removeHolder(holder: Member): void {
+  removeHolder(holder: ConnectedMember): void {
     const share = this.#shares.get(holder)
     if (share === undefined) {
       return
@@ -131,7 +131,7 @@ export class Shares {
   }
 
   /** Saves a record, preferably with a member whose attachment is being written anyway. */
-  add(record: SharedRecord, preferred?: Member): void {
+  add(record: SharedRecord, preferred?: ConnectedMember): void {
     const preferredShare = preferred && this.#shares.get(preferred)
     const share = this.#findShare(record, preferredShare)
     if (share === undefined) {
@@ -156,7 +156,7 @@ export class Shares {
   }
 
   /** Writes the changed shares into their holders, and returns those members. */
-  commit(): Member[] {
+  commit(): ConnectedMember[] {
     const changed = [...this.#changed]
     this.#changed.clear()
 
@@ -167,7 +167,7 @@ export class Shares {
     return changed.map(({ holder }) => holder)
   }
 
-  #createShare(holder: Member): Share {
+  #createShare(holder: ConnectedMember): Share {
     const share = { holder, records: new Set<SharedRecord>(), bytes: 0 }
     this.#shares.set(holder, share)
     return share

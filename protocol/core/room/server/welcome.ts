@@ -9,7 +9,7 @@ import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
 import type { RoomConfig } from './config.ts'
 import { KEEP_ALIVE_MS } from './limits.ts'
-import type { Member } from './member.ts'
+import type { ConnectedMember } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
 import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
@@ -37,7 +37,7 @@ export type WelcomeFlags = Pick<WelcomeFrame, 'resumed' | 'greeted'>
 
 export function welcomeFrames(
   context: WelcomeContext,
-  member: Member,
+  member: ConnectedMember,
   join: JoinFrame,
   flags: WelcomeFlags,
 ): Uint8Array[] {
@@ -75,7 +75,7 @@ export function welcomeFrames(
  * has read, it is returning from another edge. It then gets no replay, because it would mistake
  * the leaves that the move caused here for real ones.
  */
-function missedFrames(context: WelcomeContext, member: Member, { stay }: JoinFrame): Uint8Array[] {
+function missedFrames(context: WelcomeContext, member: ConnectedMember, { stay }: JoinFrame): Uint8Array[] {
   const { state, replayedBytes, nowMs } = context
   const wantsReplay = stay !== undefined && stay.logId !== 0
   if (!wantsReplay || stay.logId > state.logId) {
@@ -99,7 +99,7 @@ function missedFrames(context: WelcomeContext, member: Member, { stay }: JoinFra
  * member before the restart, so that claim counts only if another member awaits this one. The
  * joins of the current members are always included, because the roster lists them anyway.
  */
-function entriesSinceRestart({ state, roster }: WelcomeContext, member: Member): StoredEntry[] {
+function entriesSinceRestart({ state, roster }: WelcomeContext, member: ConnectedMember): StoredEntry[] {
   const awaitedFrom = state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
   const first = Math.min(member.joinPosition, awaitedFrom)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
@@ -110,7 +110,7 @@ function entriesSinceRestart({ state, roster }: WelcomeContext, member: Member):
 }
 
 /** Returns the frames with which an entry is replayed to a member. */
-function replayFrames(entry: StoredEntry, member: Member): Uint8Array[] {
+function replayFrames(entry: StoredEntry, member: ConnectedMember): Uint8Array[] {
   const { sender, position, token, frame } = entry
   if (sender === ROOM_ITSELF) {
     // A member's rights precede its join.

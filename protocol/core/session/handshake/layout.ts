@@ -32,7 +32,7 @@ export const LENGTH = {
 } as const
 
 /** Identifies a handshake message by its length and header. Returns undefined for anything else. */
-export function typeOf(bytes: Uint8Array): MessageType | undefined {
+export function readHandshakeType(bytes: Uint8Array): MessageType | undefined {
   const types = Object.keys(TYPE) as MessageType[]
   const type = types.find((name) => TYPE[name] === bytes[MAGIC.length])
   return type !== undefined && isMessage(type, bytes) ? type : undefined

@@ -7,7 +7,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
-import { type Identity, peerIdOf } from '../../identity/keys.ts'
+import { type Identity, derivePeerId } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { RANDOM_BYTES } from './header.ts'
 import {
@@ -158,7 +158,7 @@ export class Responder {
 
     // The box tells us who the initiator is, and the signature proves it.
     const auth = readAuth(content)
-    const peer = await peerIdOf(hash, auth.publicKey)
+    const peer = await derivePeerId(hash, auth.publicKey)
     const signed = concat([h3, auth.publicKey])
     const [isSigned, h4] = await Promise.all([
       signatures.verify(auth.publicKey, SIGN_INITIATOR, signed, auth.signature),

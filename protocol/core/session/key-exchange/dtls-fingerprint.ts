@@ -9,7 +9,7 @@ const ANY_LINE = /^[ \t]*a[ \t]*=[ \t]*fingerprint.*/gim
 const SHA_256_LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})$/
 
 /** Returns undefined unless every fingerprint line has the same SHA-256 fingerprint. */
-export function fingerprintOf(sdp: string): Uint8Array | undefined {
+export function parseFingerprint(sdp: string): Uint8Array | undefined {
   const lines = sdp.match(ANY_LINE)?.map((line) => line.trimEnd().toLowerCase())
   const [line = '', ...differentLines] = new Set(lines)
 

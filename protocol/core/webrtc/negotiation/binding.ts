@@ -14,7 +14,7 @@
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import { typeOf } from '../../session/handshake/layout.ts'
+import { readHandshakeType } from '../../session/handshake/layout.ts'
 
 /** What identifies the two ends of a connection. For WebRTC, these are the DTLS fingerprints. */
 export interface Ends {
@@ -211,13 +211,13 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
   /** True if the peer has answered our join, and we have not passed that answer on yet. */
   get #holdsAccept(): boolean {
-    return this.#undelivered !== undefined && typeOf(this.#undelivered.bytes) === 'accept'
+    return this.#undelivered !== undefined && readHandshakeType(this.#undelivered.bytes) === 'accept'
   }
 }
 
 /** True for a join or an accept. */
 export function isBindingMessage(bytes: Uint8Array): boolean {
-  const type = typeOf(bytes)
+  const type = readHandshakeType(bytes)
   return type === 'join' || type === 'accept'
 }
 

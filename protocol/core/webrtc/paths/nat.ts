@@ -60,7 +60,7 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
 
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 
-export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
+export function inferNatType({ candidates, finished, errors, servers }: Gathered): NatType {
   // A browser that has not even gathered its own addresses in time is just busy, so the lack of
   // candidates does not show that UDP is blocked.
   const isBrowserBusy = candidates.length === 0 && !finished

@@ -10,7 +10,7 @@ import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { connect } from '../../../support/connect.ts'
 import { LocalEdge } from '../../../support/local-edge.ts'
 import { NodeMember, newJoin, roomUrl } from '../../../support/node-member.ts'
-import { offerOf, passFor } from '../../../support/passes.ts'
+import { createSubprotocols, passFor } from '../../../support/passes.ts'
 
 interface Span {
   readonly traceId: string
@@ -178,7 +178,7 @@ describe('a traced request', () => {
 
     // Node's WebSocket accepts headers, unlike a browser's.
     const options = {
-      protocols: await offerOf(join),
+      protocols: await createSubprotocols(join),
       headers: { traceparent: `00-${traceId}-${PARENT}-01` },
     }
     const socket = new WebSocket(roomUrl(edge.url, 'traced'), options as never)

@@ -7,7 +7,7 @@ import {
   type RoomClientInput,
   RoomClientMachine,
 } from '../../../../protocol/core/room/client/machine.ts'
-import { framesOf } from '../../../../protocol/core/wire/batch.ts'
+import { splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import {
   decode,
   encode,
@@ -183,7 +183,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
       throw new Error('the client sent a frame before it had the welcome and the whole roster')
     }
 
-    const frames = framesOf(message).map((frame) => decode(frame))
+    const frames = splitFrames(message).map((frame) => decode(frame))
     this.frames.push(...frames)
 
     if (frames.some(({ kind }) => kind === 'sweep')) {

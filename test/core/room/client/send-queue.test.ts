@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { SendQueue } from '../../../../protocol/core/room/client/send-queue.ts'
 import { roomConfig } from '../../../../protocol/core/room/server/config.ts'
-import { BATCH_FRAMES_MAX, framesOf } from '../../../../protocol/core/wire/batch.ts'
+import { BATCH_FRAMES_MAX, splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../../sim/room-host.ts'
@@ -73,7 +73,7 @@ function allowed(): SendQueue {
 }
 
 const framesIn = (messages: readonly Uint8Array[]) =>
-  messages.flatMap((message) => [...framesOf(message)])
+  messages.flatMap((message) => [...splitFrames(message)])
 const typesIn = (messages: readonly Uint8Array[]) => framesIn(messages).map((frame) => frame[0])
 
 /** Returns all messages that are sent in the given period, each with its send time. */
@@ -162,7 +162,7 @@ describe('the room’s rate limit', () => {
     expect(framesIn(left.flatMap(({ messages }) => messages)).length).toBeGreaterThan(6_000)
     const lengths = left
       .flatMap(({ messages }) => messages)
-      .map((message) => framesOf(message).length)
+      .map((message) => splitFrames(message).length)
     expect(Math.min(...lengths)).toBe(BATCH_FRAMES_MAX)
   })
 
@@ -175,7 +175,7 @@ describe('the room’s rate limit', () => {
     const left = drain(outgoing, 1_000, START_MS, START_MS + 60_000)
     for (const { messages } of left.slice(0, 20)) {
       for (const message of messages) {
-        expect(framesOf(message).length).toBe(1)
+        expect(splitFrames(message).length).toBe(1)
       }
     }
 

@@ -6,8 +6,8 @@ import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { type RoomConfig, roomConfig } from '../../../../protocol/core/room/server/config.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
 import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
-import type { Member } from '../../../../protocol/core/room/server/member.ts'
-import { framesOf } from '../../../../protocol/core/wire/batch.ts'
+import type { ConnectedMember } from '../../../../protocol/core/room/server/member.ts'
+import { splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import {
   type FrameKind,
   type LeftReason,
@@ -57,7 +57,7 @@ export class Room {
     }
   }
 
-  memberOf(person: Person): Member | undefined {
+  memberOf(person: Person): ConnectedMember | undefined {
     return this.host.ofPeer(person.peer).find(({ session }) => equalBytes(session, person.session))
   }
 
@@ -289,7 +289,7 @@ export class Person {
           return
         }
 
-        for (const frame of framesOf(message.slice()).map(decode)) {
+        for (const frame of splitFrames(message.slice()).map(decode)) {
           received.push(frame)
           view.receive(frame)
         }

@@ -4,7 +4,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
-import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
+import { LENGTH, readHandshakeType } from '../../../../protocol/core/session/handshake/layout.ts'
 import { eraseSession, type Session } from '../../../../protocol/core/session/handshake/session.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { answerM1, type Cast, cast, DTLS, dial, drop, listen, meet, RELAY } from './peer-pair.ts'
@@ -43,7 +43,7 @@ describe.each(PAIRS)('%s dials %s', (one, other) => {
       await listen(suites[other], bob, { binding: DTLS }),
     )
     expect([met.m1.length, met.m2.length, met.m3.length]).toEqual([1254, 6468, 5316])
-    expect([met.m1, met.m2, met.m3].map(typeOf)).toEqual(['m1', 'm2', 'm3'])
+    expect([met.m1, met.m2, met.m3].map(readHandshakeType)).toEqual(['m1', 'm2', 'm3'])
     expectSame(met.alices, met.bobs)
     expect(met.alices).toMatchObject({ role: 'initiator' })
     expect(met.alices.peer).toEqual(bob.id)

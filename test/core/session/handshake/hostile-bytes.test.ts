@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
+import { LENGTH, readHandshakeType } from '../../../../protocol/core/session/handshake/layout.ts'
 import { PathJoiner, readJoining } from '../../../../protocol/core/session/handshake/path-joiner.ts'
 import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
@@ -143,7 +143,7 @@ describe('random bytes', () => {
     const join = await joins.start(RELAY)
     await fc.assert(
       fc.asyncProperty(messages, async (bytes) => {
-        typeOf(bytes)
+        readHandshakeType(bytes)
         readJoining('join', bytes)
 
         for (const receiving of [alice, bob, answered]) {

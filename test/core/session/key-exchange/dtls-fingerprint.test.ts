@@ -1,7 +1,7 @@
 // Tests reading the certificate fingerprint from a session description (SDP).
 
 import { describe, expect, it } from 'vitest'
-import { fingerprintOf } from '../../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import { parseFingerprint } from '../../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 
 const hex = (first: string) =>
   [first, ...Array.from({ length: 31 }, (_, i) => (i + 16).toString(16))].join(':')
@@ -11,15 +11,15 @@ const sdp = (...lines: string[]) => ['v=0', 's=-', ...lines, 'a=setup:actpass', 
 describe('a certificate fingerprint', () => {
   it('is read in upper or lower case, and with either line ending', () => {
     const expected = Uint8Array.from([0xab, ...Array.from({ length: 31 }, (_, i) => i + 16)])
-    expect(fingerprintOf(sdp(line(hex('AB'))))).toEqual(expected)
-    expect(fingerprintOf(sdp(line(hex('ab'))))).toEqual(expected)
-    expect(fingerprintOf(sdp(line(hex('ab'), 'SHA-256')))).toEqual(expected)
-    expect(fingerprintOf(sdp(line(hex('ab'))).replaceAll('\r', ''))).toEqual(expected)
+    expect(parseFingerprint(sdp(line(hex('AB'))))).toEqual(expected)
+    expect(parseFingerprint(sdp(line(hex('ab'))))).toEqual(expected)
+    expect(parseFingerprint(sdp(line(hex('ab'), 'SHA-256')))).toEqual(expected)
+    expect(parseFingerprint(sdp(line(hex('ab'))).replaceAll('\r', ''))).toEqual(expected)
   })
 
   it('may be repeated in each media section if it is identical', () => {
-    expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('AB'))))?.[0]).toBe(0xab)
-    expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('ac'))))).toBeUndefined()
+    expect(parseFingerprint(sdp(line(hex('ab')), 'm=application', line(hex('AB'))))?.[0]).toBe(0xab)
+    expect(parseFingerprint(sdp(line(hex('ab')), 'm=application', line(hex('ac'))))).toBeUndefined()
   })
 
   it.each([
@@ -28,8 +28,8 @@ describe('a certificate fingerprint', () => {
     ['a digit missing', line(hex('c'))],
     ['an indent', ` ${line(hex('ac'))}`],
   ])('is rejected if there is a second line with %s', (_, second) => {
-    expect(fingerprintOf(sdp(line(hex('ab')), second))).toBeUndefined()
-    expect(fingerprintOf(sdp(second, line(hex('ab'))))).toBeUndefined()
+    expect(parseFingerprint(sdp(line(hex('ab')), second))).toBeUndefined()
+    expect(parseFingerprint(sdp(second, line(hex('ab'))))).toBeUndefined()
   })
 
   it.each([
@@ -40,6 +40,6 @@ describe('a certificate fingerprint', () => {
     ['a fingerprint that is not hexadecimal', sdp(line(hex('xy')))],
     ['a fingerprint in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
   ])('is undefined if the description contains %s', (_, text) => {
-    expect(fingerprintOf(text)).toBeUndefined()
+    expect(parseFingerprint(text)).toBeUndefined()
   })
 })

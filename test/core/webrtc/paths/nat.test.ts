@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { type Candidate, type Gathered, natOf } from '../../../../protocol/core/webrtc/paths/nat.ts'
+import { type Candidate, type Gathered, inferNatType } from '../../../../protocol/core/webrtc/paths/nat.ts'
 import {
   decodeProfile,
   encodeProfile,
@@ -67,7 +67,7 @@ describe('the NAT type', () => {
     ],
     ['an empty server list', gathered([], { servers: 0 }), 'unknown'],
   ])('is inferred from %s', (_, seen, nat) => {
-    expect(natOf(seen)).toBe(nat)
+    expect(inferNatType(seen)).toBe(nat)
   })
 })
 

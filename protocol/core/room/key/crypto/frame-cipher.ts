@@ -103,6 +103,6 @@ export class FrameCipher {
 }
 
 /** Reads the record from a frame of the kind `epoch`. */
-export function recordOf({ header, body }: Frame): EpochRecord {
+export function readEpochRecord({ header, body }: Frame): EpochRecord {
   return { keyId: header.keyId, presenceId: t.decode(ID, body), seen: header.seen }
 }

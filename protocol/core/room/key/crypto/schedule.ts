@@ -13,7 +13,7 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
-import { membershipBytes, type Presenter } from '../credentials.ts'
+import { membershipBytes, type EndpointCredentials } from '../credentials.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
 export const ID_BYTES = 16
@@ -58,12 +58,12 @@ export function roomTag(network: string, room: string): Uint8Array {
 }
 
 /** Identifies one membership of an endpoint. It changes each time that the endpoint joins. */
-export function memberHash(member: Presenter): string {
+export function memberHash(member: EndpointCredentials): string {
   return toId(hash(LABELS.member, membershipBytes(member)))
 }
 
 /** Proves that a member knows the password. The password's key is already specific to the room. */
-export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8Array {
+export function passwordProof(passwordKey: Uint8Array, member: EndpointCredentials): Uint8Array {
   return mac(passwordKey, LABELS.password, membershipBytes(member))
 }
 
@@ -71,7 +71,7 @@ export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8
  * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
  * nonce, so it cannot have been recorded before the member joined.
  */
-export function linkProof(passwordKey: Uint8Array, from: Presenter, to: Presenter): Uint8Array {
+export function linkProof(passwordKey: Uint8Array, from: EndpointCredentials, to: EndpointCredentials): Uint8Array {
   return mac(passwordKey, LABELS.link, membershipBytes(from), membershipBytes(to))
 }
 
@@ -81,7 +81,7 @@ const AUDIENCE_BYTES = 6
  * Derives the number by which the edge groups the members that share a password. Only the edge sees
  * it, so other members could test a guess only by joining.
  */
-export function audienceOf(passwordKey: Uint8Array): number {
+export function deriveAudience(passwordKey: Uint8Array): number {
   const bytes = mac(passwordKey, LABELS.audience).subarray(0, AUDIENCE_BYTES)
   return bytes.reduce((number, byte) => 256 * number + byte, 0)
 }
