@@ -55,7 +55,7 @@ export async function deriveMemberKeys(host: FeatureHost, id: Uint8Array, identi
     key: self.key,
     published: async () => {
       const users = await loadCode(() => import('../users/index.ts'))
-      return users.sealingKeysOf(host, identity)
+      return users.deriveUserSealingKeys(host, identity)
     },
   })
 }

@@ -6,7 +6,7 @@ import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { useEffect, useRef } from 'react'
 import type { Waypost } from 'waypost'
-import { getAwareness, type Member, type Role, type SharedDocument } from 'waypost/documents'
+import { getAwareness, type DocumentMember, type Role, type SharedDocument } from 'waypost/documents'
 import { useDocument } from 'waypost/react'
 import { Avatar, Heading, Problem, useAction } from './components.tsx'
 import { person, TEAM } from './team.ts'
@@ -88,7 +88,7 @@ function Members({
   isAdmin,
 }: {
   page: SharedDocument
-  members: Member[]
+  members: DocumentMember[]
   isAdmin: boolean
 }) {
   const [change, { isPending, error }] = useAction((action: () => Promise<unknown>) => action())
