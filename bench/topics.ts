@@ -11,7 +11,7 @@ import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/topics/message.ts'
-import { hash, createSubprotocols } from '../test/support/passes.ts'
+import { createSubprotocols, hash } from '../test/support/passes.ts'
 import {
   type Benchmark,
   inTurns,

@@ -14,11 +14,11 @@ import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import type {
+  DocumentMember,
   DocumentOptions,
   ListedDocument,
   MailHistory,
   MailHistoryOptions,
-  DocumentMember,
   SharedDocument,
 } from './documents/index.ts'
 import { connect, identities } from './index.ts'

@@ -21,7 +21,7 @@ import {
   refusalError,
   responseError,
 } from '../core/index.ts'
-import { parseEdgeError, getEdges } from '../core/internals.ts'
+import { getEdges, parseEdgeError } from '../core/internals.ts'
 
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000

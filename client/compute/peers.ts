@@ -22,7 +22,7 @@ import {
   openStream,
   type WaypostStream,
 } from '../core/index.ts'
-import { toContact, getLinks } from '../core/internals.ts'
+import { getLinks, toContact } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { FRAME_BYTES_MAX, readFrames, writeFrame } from './stream-frames.ts'
 import { TaskTracer } from './task-spans.ts'

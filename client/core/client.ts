@@ -40,7 +40,7 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import { parseRecipient, belongsTo, type Endpoint } from './base/types.ts'
+import { belongsTo, type Endpoint, parseRecipient } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,

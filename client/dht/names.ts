@@ -8,7 +8,12 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
-import { recordExpiryMs, type Key, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
+import {
+  type Key,
+  recordExpiryMs,
+  type SignedRecord,
+  type Verified,
+} from '../../protocol/dht/types.ts'
 import type { Published } from './api.ts'
 import type { DhtHost, DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'

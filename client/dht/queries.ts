@@ -15,8 +15,8 @@ import {
   type DhtDrop,
   type DhtRefusal,
   type DhtRequest,
-  recordExpiryMs,
   type Key,
+  recordExpiryMs,
   type StoredRecord,
   type Verified,
 } from '../../protocol/dht/types.ts'

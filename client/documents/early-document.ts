@@ -1,5 +1,6 @@
 // An early document is one that a page has opened from its storage before the client has started.
-// It stores the user's edits, until a replica takes over its Y.Doc, its device log and its presence.
+// It stores the user's edits, until a replica takes over its Y.Doc, its device log and its
+// presence.
 //
 // Nothing is verified here, because the device stores only what it has verified.
 //

@@ -27,6 +27,7 @@ import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 
 export type {
   DocumentEvents,
+  DocumentMember,
   DocumentMembers,
   DocumentOptions,
   DocumentVersion,
@@ -34,7 +35,6 @@ export type {
   ListedDocument,
   ListListener,
   ListOptions,
-  DocumentMember,
   Role,
   SharedDocument,
   SharedFields,

@@ -8,7 +8,7 @@ import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { readBlobName, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry, readBlobName } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   documentFrame,

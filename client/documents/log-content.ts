@@ -10,11 +10,11 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
   blobBody,
-  readBlobName,
   isEdit,
   LOG_START,
   type LogEntry,
   type LogPosition,
+  readBlobName,
   readLogPosition,
 } from '../../protocol/documents/entry.ts'
 import type { LogPage, RequestResult } from '../../protocol/documents/frames.ts'

@@ -1,7 +1,8 @@
 // The history of a mail channel, which is kept in one of the user's private documents.
 //
-// All of the user's devices receive a message and store it under the same key, so it is stored once.
-// What changes later is kept in maps of its own, where a device that stores it late cannot undo it.
+// All of the user's devices receive a message and store it under the same key, so it is stored
+// once. What changes later is kept in maps of its own, where a device that stores it late cannot
+// undo it.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import {

@@ -11,11 +11,11 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
 import {
-  toContact,
   getConnectivity,
   getExtensions,
   getRooms,
   openTabChannel,
+  toContact,
 } from '../core/internals.ts'
 import { OTHER_TABS, type SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'

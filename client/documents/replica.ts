@@ -581,7 +581,9 @@ export class Replica {
     }
   }
 
-  /** Tries again once the log is idle, because the sender may have a key that we have yet to read. */
+  /**
+   * Tries again once the log is idle, because the sender may have a key that we have yet to read.
+   */
   async #decrypt(
     open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): Promise<Uint8Array | undefined> {

@@ -18,7 +18,7 @@ import {
   shareContext,
   shareKey,
 } from '../../protocol/documents/shares.ts'
-import { request, deriveUserSealingKeys, type UserKeys } from '../users/index.ts'
+import { deriveUserSealingKeys, request, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { SocketListener } from './sync-types.ts'
 

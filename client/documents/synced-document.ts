@@ -17,7 +17,7 @@ import {
   within,
 } from '../core/index.ts'
 import { REAL_TIME } from '../core/internals.ts'
-import type { DocumentVersion, DocumentMember, Role, SharedDocument } from './api.ts'
+import type { DocumentMember, DocumentVersion, Role, SharedDocument } from './api.ts'
 import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'

@@ -8,12 +8,12 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
 import {
-  parseRecipient,
   extendCore,
   getEdges,
   type Handling,
   type LinkedMessage,
   type MessageRouter,
+  parseRecipient,
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'

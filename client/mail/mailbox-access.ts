@@ -15,10 +15,10 @@ import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   accessMac,
-  utcDayNumber,
   envelopeHash,
   mailResource,
   PREKEY_PROOF_CONTENT,
+  utcDayNumber,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'

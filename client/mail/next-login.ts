@@ -12,7 +12,7 @@ import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { NO_PREKEYS } from '../../protocol/mail/crypto/prekeys.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { fetchKeys, deriveSealingSeed } from '../users/index.ts'
+import { deriveSealingSeed, fetchKeys } from '../users/index.ts'
 
 /** Resolves to a bundle with the peer's verified sealing key. */
 export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bundle> {

@@ -7,7 +7,7 @@ import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
-import { parseRecipient, belongsTo, getRooms, watchNetwork } from '../core/internals.ts'
+import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**

@@ -24,7 +24,7 @@ import {
   ROUND_TRIP_HEALTHY_MS,
 } from '../../protocol/monitoring/limits.ts'
 import { loadCode, type Waypost } from '../core/index.ts'
-import { type ReportSource, type RoomLink, createReportSource } from '../core/internals.ts'
+import { createReportSource, type ReportSource, type RoomLink } from '../core/internals.ts'
 import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /**

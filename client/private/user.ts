@@ -12,9 +12,9 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   accessMac,
-  utcDayNumber,
   envelopeHash,
   toEnvelopeId,
+  utcDayNumber,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'

@@ -146,7 +146,9 @@ export function useHandle<
   return [isUnusable ? undefined : opened, status]
 }
 
-/** Returns the same object until the parent, the name, an identifying option or `attempt` changes. */
+/**
+ * Returns the same object until the parent, the name, an identifying option or `attempt` changes.
+ */
 function useRequest<Parent, Name, Options>(
   parent: Parent,
   name: Name,

@@ -12,11 +12,11 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import {
+  decodeJobResult,
   encodeJob,
   type JobInput,
   type JobName,
   type JobResult,
-  decodeJobResult,
 } from '../../protocol/server/jobs.ts'
 
 /** The options of `createBackend`. */

@@ -13,7 +13,12 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
-import { messageCost, INFLATED_BYTES_MAX, PUBLISH_RATE, rateFor } from '../../protocol/topics/limits.ts'
+import {
+  INFLATED_BYTES_MAX,
+  messageCost,
+  PUBLISH_RATE,
+  rateFor,
+} from '../../protocol/topics/limits.ts'
 import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.ts'
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
@@ -265,7 +270,12 @@ export class Publisher {
   }
 
   #chargeRateLimit(message: TopicMessage): void {
-    const paid = take(this.#paidUntilMs, rateFor(PUBLISH_RATE, message), messageCost(message), nowMs())
+    const paid = take(
+      this.#paidUntilMs,
+      rateFor(PUBLISH_RATE, message),
+      messageCost(message),
+      nowMs(),
+    )
     if (!paid.ok) {
       throw new WaypostError(
         'rate-limited',

@@ -34,10 +34,10 @@ export type { Sender } from './lookups.ts'
 export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export {
+  deriveSealingSeed,
+  deriveUserSealingKeys,
   fetchKeys,
   SEALING_SEED_USE,
-  deriveUserSealingKeys,
-  deriveSealingSeed,
   signSealingKey,
   type UserKeys,
 } from './sealing-key.ts'

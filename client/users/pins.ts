@@ -12,7 +12,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
-import { parseRecipient, getAccount, openTabChannel } from '../core/internals.ts'
+import { getAccount, openTabChannel, parseRecipient } from '../core/internals.ts'
 
 const FOLDER = 'pins/'
 

@@ -17,7 +17,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getAccount, getReplacement } from '../core/internals.ts'
-import { type DocumentMover, request, getUsers } from './index.ts'
+import { type DocumentMover, getUsers, request } from './index.ts'
 
 /** The options of `replaceIdentity()`. */
 export interface ReplaceOptions {

@@ -242,6 +242,9 @@ export class Connections implements MemberDirectory {
   }
 }
 
-export function accessFrame({ session }: Pick<ConnectedMember, 'session'>, lease: Lease): Uint8Array {
+export function accessFrame(
+  { session }: Pick<ConnectedMember, 'session'>,
+  lease: Lease,
+): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
 }

@@ -28,7 +28,7 @@ import type {
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { Endpoint, ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { ConnectedMember, Endpoint } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'

@@ -22,12 +22,12 @@ import {
   EntrySignatures,
 } from '../../protocol/documents/crypto/signatures.ts'
 import {
-  readBlobName,
   type EntryKind,
   isEdit,
   KEY_ENVELOPE_BYTES,
   type LogEntry,
   needsSendRight,
+  readBlobName,
   readLogPosition,
 } from '../../protocol/documents/entry.ts'
 import {

@@ -15,7 +15,6 @@ import {
   type LogSize,
 } from '../../protocol/documents/compaction.ts'
 import {
-  readBlobName,
   encodedSize,
   encodeLogEntry,
   isCoveredBy,
@@ -23,6 +22,7 @@ import {
   type LogEntry,
   type LogPosition,
   parseLogEntry,
+  readBlobName,
   readLogPosition,
   splitIntoRuns,
 } from '../../protocol/documents/entry.ts'

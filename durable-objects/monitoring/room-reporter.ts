@@ -140,7 +140,11 @@ export class RoomReporter implements RoomObserver {
     return undefined
   }
 
-  #receiveCondition(from: ConnectedMember, condition: Condition, nowMs: number): DropReason | undefined {
+  #receiveCondition(
+    from: ConnectedMember,
+    condition: Condition,
+    nowMs: number,
+  ): DropReason | undefined {
     if (this.#isReportingOff) {
       return undefined
     }

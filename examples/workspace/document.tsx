@@ -6,7 +6,12 @@ import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { useEffect, useRef } from 'react'
 import type { Waypost } from 'waypost'
-import { getAwareness, type DocumentMember, type Role, type SharedDocument } from 'waypost/documents'
+import {
+  type DocumentMember,
+  getAwareness,
+  type Role,
+  type SharedDocument,
+} from 'waypost/documents'
 import { useDocument } from 'waypost/react'
 import { Avatar, Heading, Problem, useAction } from './components.tsx'
 import { person, TEAM } from './team.ts'

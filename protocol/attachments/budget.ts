@@ -7,7 +7,7 @@
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
 
-import { type Amount, covers, utcDayNumber, NOTHING, plus } from '../core/edge/budget/machine.ts'
+import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 import { CHUNK_OVERHEAD_BYTES, chunkCount } from './layout.ts'
 import { CHUNK_BYTES } from './limits.ts'

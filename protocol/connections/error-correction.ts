@@ -9,7 +9,12 @@
 // discards duplicates.
 
 import * as t from '../core/base/basic-codecs.ts'
-import { DATAGRAM, type Datagram, type Repeater, type UnpackedDatagram } from '../core/link/datagrams.ts'
+import {
+  DATAGRAM,
+  type Datagram,
+  type Repeater,
+  type UnpackedDatagram,
+} from '../core/link/datagrams.ts'
 
 /**
  * The receiver asks for the fewest copies that bring independent losses down to this rate. Three

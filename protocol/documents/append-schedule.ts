@@ -136,7 +136,9 @@ export class AppendSchedule {
     this.#today.repairedBytes += bytes
   }
 
-  /** While this is true, not even urgent edits are appended, as the entry would include the repair. */
+  /**
+   * While this is true, not even urgent edits are appended, as the entry would include the repair.
+   */
   isRepairPaused(nowMs: number): boolean {
     return nowMs < this.#repairAtMs
   }

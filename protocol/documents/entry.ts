@@ -186,7 +186,8 @@ export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
     : t.encode(CHECKPOINT, { blob, position })
 }
 
-export const readBlobName = ({ body }: EntryFields): BlobName => t.decode(t.extensible(BLOB_NAME), body)
+export const readBlobName = ({ body }: EntryFields): BlobName =>
+  t.decode(t.extensible(BLOB_NAME), body)
 
 /** Returns the log position at which a checkpoint ends. */
 export const readLogPosition = ({ body }: EntryFields): LogPosition =>

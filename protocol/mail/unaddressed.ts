@@ -4,7 +4,7 @@
 // There is at most one lookup for each user at a time. All waiting users are looked up again after
 // a delay, which grows for as long as any message waits.
 
-import type { ToWallClock, Machine } from '../core/base/machine-interface.ts'
+import type { Machine, ToWallClock } from '../core/base/machine-interface.ts'
 import { SECOND_MS } from '../core/base/units.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import type { Failure } from './outbox/types.ts'

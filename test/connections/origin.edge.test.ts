@@ -2,7 +2,12 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { toGridCell, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import {
+  isOwnEntry,
+  ORIGIN_BYTES,
+  readOrigin,
+  toGridCell,
+} from '../../protocol/core/room/origin.ts'
 import { createJoinFrame, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { createSubprotocols } from '../support/passes.ts'
 
@@ -10,7 +15,11 @@ const BERLIN = { latitude: '52.5', longitude: '13.4', asn: 3320 }
 const TOKYO = { latitude: '35.7', longitude: '139.7', asn: 2516 }
 const FORGED = new Uint8Array(ORIGIN_BYTES + 1).fill(7)
 
-async function joinFrom(room: string, cf: object, join = createJoinFrame(newPeer(), { metadata: FORGED })) {
+async function joinFrom(
+  room: string,
+  cf: object,
+  join = createJoinFrame(newPeer(), { metadata: FORGED }),
+) {
   const headers = {
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': (await createSubprotocols(join)).join(', '),

@@ -12,10 +12,15 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
-import { toGridCell, distanceKm } from '../../protocol/core/room/origin.ts'
+import { distanceKm, toGridCell } from '../../protocol/core/room/origin.ts'
 import { Random } from '../sim/random.ts'
 
-export const CELLS = [toGridCell(52, 13), toGridCell(41, -74), toGridCell(36, 140), toGridCell(-34, 151)] as const
+export const CELLS = [
+  toGridCell(52, 13),
+  toGridCell(41, -74),
+  toGridCell(36, 140),
+  toGridCell(-34, 151),
+] as const
 const GROUP_SIZE = 100
 
 export class OverlayWorld {

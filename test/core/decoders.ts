@@ -28,10 +28,10 @@ import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
   readAuth,
+  readHandshakeType,
   readM1,
   readM2,
   readM3,
-  readHandshakeType,
 } from '../../protocol/core/session/handshake/layout.ts'
 import { readJoining } from '../../protocol/core/session/handshake/path-joiner.ts'
 import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
@@ -77,7 +77,13 @@ export const decoders: Decoders = {
     offeredJoin: ofText(offeredJoin),
     offeredPass: ofText(offeredPass),
   },
-  'protocol/core/session/handshake/layout.ts': { readHandshakeType, readM1, readM2, readM3, readAuth },
+  'protocol/core/session/handshake/layout.ts': {
+    readHandshakeType,
+    readM1,
+    readM2,
+    readM3,
+    readAuth,
+  },
   'protocol/core/session/handshake/path-joiner.ts': {
     readJoining: (bytes) => readJoining('join', bytes) ?? readJoining('accept', bytes),
   },

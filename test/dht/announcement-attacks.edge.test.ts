@@ -6,7 +6,7 @@ import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../protocol/dht/key-space.ts'
-import { requestRoute, newAddress } from '../core/admission/gate-requests.edge.ts'
+import { newAddress, requestRoute } from '../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
 import { cidText, newPeer, RECORD_TYPE, randomBytes, signAnnouncement } from './http.edge.ts'
@@ -33,7 +33,8 @@ async function announce(
   }
 
   return (
-    (await requestRoute(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
+    (await requestRoute(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ??
+    'stored'
   )
 }
 
@@ -88,7 +89,13 @@ it('ranks providers by the region that the edge observed, not the one they claim
     })) as never
 
     const headers = { Authorization: `Bearer ${await passFor(peer.id)}` }
-    await requestRoute('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
+    await requestRoute('/v1/dht/providers', {
+      method: 'POST',
+      headers,
+      body,
+      from: newAddress(),
+      cf,
+    })
   }
 
   const { text } = await requestRoute(`/v1/dht/providers/${cidText(key)}?near=weur`)

@@ -4,10 +4,10 @@
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
 import {
-  readBlobName,
   type EntryFields,
   type LogEntry,
   parseLogEntry,
+  readBlobName,
   readLogPosition,
   readMemberRecord,
   readRole,

@@ -15,7 +15,11 @@ const REQUEST = {
 }
 
 export const decoders: Decoders = {
-  'protocol/node/addresses.ts': { parseAddress: ofText(parseAddress), parseAbilities: ofText(parseAbilities), parseTcpDescription: ofText(parseTcpDescription) },
+  'protocol/node/addresses.ts': {
+    parseAddress: ofText(parseAddress),
+    parseAbilities: ofText(parseAbilities),
+    parseTcpDescription: ofText(parseTcpDescription),
+  },
   'protocol/node/frames.ts': {
     tcpFrames: (bytes) => {
       const reader = new FrameReader(100_000)

@@ -12,7 +12,11 @@ import type {
 } from '../../protocol/core/room/server/host-interface.ts'
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import { type ConnectedMember, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
+import {
+  type ConnectedMember,
+  packMember,
+  unpackMember,
+} from '../../protocol/core/room/server/member.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

@@ -1,7 +1,7 @@
 // Lets a test change a limit that is a constant in every deployment. The var `TEST_<NAME>` replaces
-// the limit `<NAME>`, for example `vars: { TEST_MAILBOX_MESSAGES_MAX: 4 }`. This works in edges that
-// are built from the sources for a test, and not in the package. A test of a machine needs none of
-// this, because it passes its limits to the machine.
+// the limit `<NAME>`, for example `vars: { TEST_MAILBOX_MESSAGES_MAX: 4 }`. This works in edges
+// that are built from the sources for a test, and not in the package. A test of a machine needs
+// none of this, because it passes its limits to the machine.
 
 import { overrideLimitsInTests } from '../../protocol/core/edge/settings/fixed-limits.ts'
 

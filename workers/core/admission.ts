@@ -24,11 +24,11 @@ import {
 } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
-import { admissionContext, hash, getPassKeys } from './admission-context.ts'
+import { admissionContext, getPassKeys, hash } from './admission-context.ts'
 import { admitNewPeer, type EdgeContext, minProofOfWorkBits } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
-import { BEARER, readBearer, type HttpRefusal } from './refusal.ts'
+import { BEARER, type HttpRefusal, readBearer } from './refusal.ts'
 
 /**
  * An authenticated peer and the access token that it presented. The token has not been verified

@@ -16,7 +16,7 @@ import {
 } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
-import { paidWrite, getPayer } from '../core/budget.ts'
+import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'

@@ -34,7 +34,7 @@ import {
 import { HOP_USERS_MAX, MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import { PRIVATE_SETTINGS } from '../../protocol/private/settings.ts'
 import { getPassKeys } from '../core/admission-context.ts'
-import { paidWrite, pay, getPayer } from '../core/budget.ts'
+import { getPayer, paidWrite, pay } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, Routes } from '../core/feature.ts'
 import { getClientAddress } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'

@@ -2,11 +2,11 @@
 
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import {
+  decodeJobResult,
   encodeJob,
   type JobInput,
   type JobName,
   type JobResult,
-  decodeJobResult,
 } from '../../protocol/server/jobs.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 

@@ -9,7 +9,7 @@
 import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { revokeAccess, getUserShard } from '../users/index.ts'
+import { getUserShard, revokeAccess } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
 const BODY_BYTES_MAX = 4_096

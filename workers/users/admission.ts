@@ -138,7 +138,9 @@ export async function admitUser(
 
   let standing: UserStanding | undefined
   if (userId !== undefined) {
-    standing = await readCached(c, standings, userId, () => getUserShard(c, userId).standing(userId))
+    standing = await readCached(c, standings, userId, () =>
+      getUserShard(c, userId).standing(userId),
+    )
   }
 
   // The identity usually belongs to the token's user, which saves a second lookup.

@@ -11,10 +11,10 @@ import * as s from '../core/schema.ts'
 import {
   callerId,
   callerMayReplace,
-  issuedAtMs,
-  userRefusal,
   getUserShard,
+  issuedAtMs,
   type UserRefusal,
+  userRefusal,
 } from './admission.ts'
 import { restoreAllowances, revokeAccess } from './revocation.ts'
 

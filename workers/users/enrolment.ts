@@ -21,10 +21,10 @@ import { refuse } from '../core/refusal.ts'
 import {
   callerId,
   callerMayReplace,
+  getUserShard,
   invalidateCachedUser,
   issuedAtMs,
   userRefusal,
-  getUserShard,
 } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 import { revokeAccess } from './revocation.ts'

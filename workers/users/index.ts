@@ -15,7 +15,7 @@ import { enrolCaller } from './enrolment.ts'
 import { findUser } from './lookup.ts'
 import { vouch } from './vouchers.ts'
 
-export { invalidateCachedUser, issuedAtMs, userRefusal, getUserShard } from './admission.ts'
+export { getUserShard, invalidateCachedUser, issuedAtMs, userRefusal } from './admission.ts'
 export type { DeviceStore } from './devices.ts'
 export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'

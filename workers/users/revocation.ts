@@ -7,7 +7,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { Unavailable } from '../core/refusal.ts'
-import { invalidateCachedUser, getUserShard } from './admission.ts'
+import { getUserShard, invalidateCachedUser } from './admission.ts'
 
 export interface Revocation {
   readonly userId: string

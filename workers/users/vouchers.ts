@@ -6,7 +6,7 @@ import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
-import { paidWrite, getPayer } from '../core/budget.ts'
+import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { callerId, getUserShard } from './admission.ts'

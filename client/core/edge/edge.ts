@@ -10,8 +10,8 @@ import {
   PROOF_OF_WORK_BYTES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  hashAudience,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
   roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'

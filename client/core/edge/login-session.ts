@@ -7,7 +7,7 @@
 // The *login handler* is the application's route that says who is logged in. Its answer for a
 // logged-in user is a *grant*: the token, with the rooms and documents that it covers.
 
-import { parseDocumentScope, matches } from '../../../protocol/core/access/access.ts'
+import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
 import {
   type LoginGrant,
   type LoginRequest,

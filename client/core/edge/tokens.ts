@@ -223,6 +223,7 @@ function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
 
 /** Returns the room or document that has its own token, or undefined for the shared token. */
 function tokenScope(room: string | undefined): string | undefined {
-  const isFeatureRoom = room !== undefined && isReservedName(room) && parseDocumentScope(room) === undefined
+  const isFeatureRoom =
+    room !== undefined && isReservedName(room) && parseDocumentScope(room) === undefined
   return isFeatureRoom ? SHARED_SCOPE : room
 }

@@ -210,7 +210,10 @@ export class Meeting {
   }
 
   /** Holds back each member's arrival from the room until one of us wants a link to the other. */
-  #createSelectingListener(room: ConnectionListener, selection: MemberSelection): ConnectionListener {
+  #createSelectingListener(
+    room: ConnectionListener,
+    selection: MemberSelection,
+  ): ConnectionListener {
     // The feature gets no more calls once the meeting is over.
     const activeSelection = () => (this.#isOver ? undefined : selection)
 

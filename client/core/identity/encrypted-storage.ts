@@ -13,7 +13,14 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Changes, StorageEntry, EntryRange, LockOptions, Processes, Storage } from './storage.ts'
+import type {
+  Changes,
+  EntryRange,
+  LockOptions,
+  Processes,
+  Storage,
+  StorageEntry,
+} from './storage.ts'
 
 /**
  * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do

@@ -11,9 +11,9 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { mayBeNative, nativeSuite, type Supports } from '../../../protocol/core/crypto/webcrypto.ts'
 import {
+  deriveSessionId,
   identityFromSeed,
   type Identity as Peer,
-  deriveSessionId,
 } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'

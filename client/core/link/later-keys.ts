@@ -12,7 +12,7 @@ import type { TaskResult } from '../../../protocol/core/session/key-exchange/typ
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Time } from '../base/clock.ts'
-import { selectChannel, type Path } from '../base/path.ts'
+import { type Path, selectChannel } from '../base/path.ts'
 
 /** A decrypted record that belongs to a key update. */
 export interface RekeyRecord {

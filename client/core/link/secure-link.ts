@@ -41,7 +41,7 @@ import {
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { selectChannel, type Path } from '../base/path.ts'
+import { type Path, selectChannel } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
 import type { RekeyRecord } from './later-keys.ts'
 

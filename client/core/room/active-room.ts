@@ -20,9 +20,9 @@ import { toRoomError } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices, Membership } from './key-session-types.ts'
 import {
+  type ConnectionListener,
   RoomConnection,
   type RoomConnectionOptions,
-  type ConnectionListener,
   wrongPasswordError,
 } from './room-connection.ts'
 

@@ -15,7 +15,10 @@ import {
   compactVerifier,
 } from '../../../protocol/core/identity/compact-signatures.ts'
 import { readPreimage } from '../../../protocol/core/room/key/credentials.ts'
-import { type FrameCipher, readEpochRecord } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import {
+  type FrameCipher,
+  readEpochRecord,
+} from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import {

@@ -15,8 +15,8 @@ import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import {
-  hasPasswordProof,
   type EndpointCredentials,
+  hasPasswordProof,
   readPasswordProof,
 } from '../../../protocol/core/room/key/credentials.ts'
 import {
@@ -35,7 +35,11 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices, Membership } from './key-session-types.ts'
-import { type RoomConnection, type ConnectionListener, wrongPasswordError } from './room-connection.ts'
+import {
+  type ConnectionListener,
+  type RoomConnection,
+  wrongPasswordError,
+} from './room-connection.ts'
 
 interface FilterOwner extends ClientServices {
   readonly streams: { abandoned(link: PeerLink): void } | undefined
@@ -300,7 +304,11 @@ class PasswordFilter implements ConnectionListener {
     }
   }
 
-  #encodeSignal(signal: PasswordSignal, from: EndpointCredentials, to: EndpointCredentials): Uint8Array {
+  #encodeSignal(
+    signal: PasswordSignal,
+    from: EndpointCredentials,
+    to: EndpointCredentials,
+  ): Uint8Array {
     const type = Uint8Array.of(PASSWORD_SIGNAL[signal])
     const hasProof = signal === 'linkRequest' || signal === 'linkAnswer'
     return hasProof ? concat([type, linkProof(this.#key, from, to)]) : type

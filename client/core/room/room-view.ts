@@ -49,7 +49,7 @@ import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
-import { parseRecipient, belongsTo, toContact, type Endpoint, isServerUser } from '../base/types.ts'
+import { belongsTo, type Endpoint, isServerUser, parseRecipient, toContact } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
   type Arrival,

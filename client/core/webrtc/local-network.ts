@@ -14,8 +14,8 @@ import {
 import {
   type Candidate,
   type Gathered,
-  type NatType,
   inferNatType,
+  type NatType,
   stunUrls,
 } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'

@@ -5,7 +5,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { type NatType, inferNatType } from '../../../protocol/core/webrtc/paths/nat.ts'
+import { inferNatType, type NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 
 export interface UdpAddress {
   readonly host: string
@@ -85,7 +85,10 @@ export async function observeNat(
   ]
   const errors = servers.length - mapped.length
 
-  return { nat: inferNatType({ candidates, finished: true, errors, servers: servers.length }), mapped }
+  return {
+    nat: inferNatType({ candidates, finished: true, errors, servers: servers.length }),
+    mapped,
+  }
 }
 
 /**

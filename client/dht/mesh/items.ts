@@ -13,11 +13,11 @@ import type {
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
 import {
   type DhtAnswer,
-  recordExpiryMs,
   type Key,
   type ProvidedHead,
   type ProvidedKey,
   type ProviderEntry,
+  recordExpiryMs,
   type StoredRecord,
   type Verified,
 } from '../../../protocol/dht/types.ts'

@@ -4,7 +4,7 @@
 // height for the delay of its access link. It starts at the location that the edge reports, and
 // each measurement pulls or pushes it like a spring.
 
-import { toGridCell, distanceKm } from '../../core/room/origin.ts'
+import { distanceKm, toGridCell } from '../../core/room/origin.ts'
 import { COORDINATE_MS_MAX, type Coordinate } from '../frames.ts'
 
 /**

@@ -60,7 +60,12 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }
 
-export function createLease(peer: string, access: Access, lifetimeMs: number, need: AccessNeed): Lease {
+export function createLease(
+  peer: string,
+  access: Access,
+  lifetimeMs: number,
+  need: AccessNeed,
+): Lease {
   let denied: number = isReadOnly(access, need) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED)) {
     const lacksRight = access.rights?.includes(right as Right) === false

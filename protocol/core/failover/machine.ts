@@ -14,7 +14,7 @@
 //    because a health check reveals the client's IP address to that edge.
 
 import { backoffMs } from '../base/backoff.ts'
-import type { ToWallClock, Machine, Random } from '../base/machine-interface.ts'
+import type { Machine, Random, ToWallClock } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { type EdgeHealth, isPreferred, isUsable, isWithdrawn, untriedEdge } from './edge-health.ts'
 import { EDGE_RETURN_MS, EDGE_STEADY_MS } from './limits.ts'

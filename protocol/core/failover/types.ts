@@ -5,7 +5,7 @@
 // application named it, and *discovered* if another edge or a peer did. A *test* is one health
 // check.
 
-import type { ToWallClock, Random } from '../base/machine-interface.ts'
+import type { Random, ToWallClock } from '../base/machine-interface.ts'
 
 /**
  * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A

@@ -32,7 +32,10 @@ export interface Repeater {
 }
 
 /** Decodes a received datagram. Without a repeater, only originals yield data. */
-export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): UnpackedDatagram {
+export function unpackDatagram(
+  bytes: Uint8Array,
+  repeater: Repeater | undefined,
+): UnpackedDatagram {
   const datagram = t.tryDecode(DATAGRAM, bytes)
   if (datagram === undefined) {
     return {}

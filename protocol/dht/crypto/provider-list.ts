@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
-import { type Identity, derivePeerId } from '../../core/identity/keys.ts'
+import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
 import { compareBytes } from '../key-space.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {

@@ -4,7 +4,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
-import { type Identity, derivePeerId } from '../../core/identity/keys.ts'
+import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
 import { DHT_AHEAD_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { readRecord, recordBytesMax } from '../records/record.ts'

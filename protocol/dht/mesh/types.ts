@@ -1,7 +1,7 @@
 // The types of the mesh machine: its configuration, inputs and effects.
 
 import type { DropReason } from '../../core/base/drops.ts'
-import type { ToWallClock, Machine, Random } from '../../core/base/machine-interface.ts'
+import type { Machine, Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import type { Key } from '../types.ts'
 

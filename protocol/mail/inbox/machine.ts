@@ -15,7 +15,7 @@
 // no listener on its channel.
 
 import { concat } from '../../core/base/bytes.ts'
-import type { ToWallClock, Machine } from '../../core/base/machine-interface.ts'
+import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'

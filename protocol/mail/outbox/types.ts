@@ -4,7 +4,7 @@
 // devices over a *link* (a live connection), or by a *put* into that device's mailbox.
 
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
-import type { ToWallClock, Random } from '../../core/base/machine-interface.ts'
+import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'

@@ -14,8 +14,8 @@
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import {
-  messageCost,
   isRelayable,
+  messageCost,
   PUBLISH_RATE,
   RELAYED_AGE_MAX_MS,
   SMALL_TOPIC_BELOW,

@@ -47,7 +47,8 @@ export class UnreliablePacer {
 
     const perSecond = this.#perSecond(nowMs)
     if (perSecond < PUBLISH_RATE.perSecond) {
-      this.#pausedUntilMs = nowMs + Math.min(PAUSE_MAX_MS, (1_000 * messageCost(message)) / perSecond)
+      this.#pausedUntilMs =
+        nowMs + Math.min(PAUSE_MAX_MS, (1_000 * messageCost(message)) / perSecond)
     }
 
     return message

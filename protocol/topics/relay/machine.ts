@@ -30,8 +30,8 @@ import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
 import {
-  messageCost,
   isRelayable,
+  messageCost,
   PUBLISH_RATE,
   PUBLISHER_KEY_LIFETIME_MS,
   PUBLISHER_KEYS_MAX,

@@ -26,7 +26,13 @@ import { fetchEdge, newPeer as newIdentity, putValue, randomBytes } from '../../
 import { MailSocket } from '../../mail/edge/socket.edge.ts'
 import { newOwner } from '../../mail/support/participants.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'
-import { createJoinFrame, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import {
+  createJoinFrame,
+  newPeer,
+  RoomSocket,
+  refusedFor,
+  upgrade,
+} from '../../support/edge/socket.ts'
 import { createSubprotocols, passFor } from '../../support/passes.ts'
 import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 

@@ -8,8 +8,8 @@ import {
   PROOF_OF_WORK_BYTES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  hashAudience,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
   roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
@@ -18,10 +18,16 @@ import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { derivePeerId, deriveSessionId } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import { requestRoute, codes, openRoomSocket } from '../../core/admission/gate-requests.edge.ts'
+import { codes, openRoomSocket, requestRoute } from '../../core/admission/gate-requests.edge.ts'
 import { askWith, deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { ADMIN, administered, asAdmin } from '../../support/edge/admin.ts'
-import { createJoinFrame, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import {
+  createJoinFrame,
+  newPeer,
+  RoomSocket,
+  refusedFor,
+  upgrade,
+} from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 
 const ORIGIN = 'https://edge.example'
@@ -73,9 +79,14 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
         requestRoute('/v1/turn', { from, headers: { ...bot, ...headers } })
       const attack = () => codes(() => turn(`198.51.100.${sent++ % 50}`), 100)
       const difficulty = async (headers: Record<string, string>) =>
-        JSON.parse((await requestRoute('/v1/bootstrap', { from: '192.0.2.1', headers })).text).difficulty
+        JSON.parse((await requestRoute('/v1/bootstrap', { from: '192.0.2.1', headers })).text)
+          .difficulty
       const newPass = async (headers: Record<string, string>) =>
-        requestRoute('/v1/passes', { ...(await passRequest('default')), from: '192.0.2.1', headers })
+        requestRoute('/v1/passes', {
+          ...(await passRequest('default')),
+          from: '192.0.2.1',
+          headers,
+        })
 
       await attack()
       expect([await difficulty(bot), await difficulty({})]).toEqual([PROOF_OF_WORK_BITS_MAX, 0])
@@ -133,7 +144,8 @@ it('a full network admits only peers that already have a pass, and issues new pa
       const newPass = async (network: string) => {
         vi.setSystemTime(Date.now() + SUM_EVERY_MS)
         return (
-          (await requestRoute(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
+          (await requestRoute(`/v1/passes?network=${network}`, await passRequest(network))).code ??
+          'given'
         )
       }
 

@@ -171,7 +171,8 @@ it('a swarm spans several objects, even after all of them have hibernated', () =
     }
 
     const other =
-      ['a', 'b', 'c'].map(id).find((hash) => shardIndex(hash, 3) !== shardIndex(id('swarm'), 3)) ?? ''
+      ['a', 'b', 'c'].map(id).find((hash) => shardIndex(hash, 3) !== shardIndex(id('swarm'), 3)) ??
+      ''
     alice.send(announce('alice', { info_hash: other, left: 0 }))
     await alice.next()
     const scrape = () => {

@@ -6,17 +6,17 @@ import {
   type Access,
   type AccessNeed,
   accessProblem,
-  findDenial,
-  parseDocumentScope,
   EXPIRED,
+  findDenial,
   isReadOnly,
   matches,
+  parseDocumentScope,
   USER_BYTES_MAX,
 } from '../../../protocol/core/access/access.ts'
 import {
+  createLease,
   leaseHeader,
   leaseLifetimeMs,
-  createLease,
   parseLease,
   renewalMarginMs,
 } from '../../../protocol/core/access/lease.ts'
@@ -143,9 +143,9 @@ describe('a lease', () => {
   })
 
   it('is renewed halfway, or 30 seconds before it ends if that is later', () => {
-    expect([10_000, 600_000].map((ms) => renewalMarginMs(createLease('peer', {}, ms, room)))).toEqual([
-      5_000, 30_000,
-    ])
+    expect(
+      [10_000, 600_000].map((ms) => renewalMarginMs(createLease('peer', {}, ms, room))),
+    ).toEqual([5_000, 30_000])
   })
 
   it.each<[Access, number]>([

@@ -74,16 +74,29 @@ describe('admission to a room', () => {
   it('refuses a pass for another network', async () => {
     const join = joinOf()
     await expectRefused(await createSubprotocols(join, { network: 'other' }), 'pass-foreign')
-    await expectRefused(await createSubprotocols(join), 'pass-foreign', '/v1/rooms/gate?network=other')
+    await expectRefused(
+      await createSubprotocols(join),
+      'pass-foreign',
+      '/v1/rooms/gate?network=other',
+    )
     await (
-      await enters(join, await createSubprotocols(join, { network: 'other' }), '/v1/rooms/gate?network=other')
+      await enters(
+        join,
+        await createSubprotocols(join, { network: 'other' }),
+        '/v1/rooms/gate?network=other',
+      )
     ).welcomed()
   })
 
   it('refuses an expired pass', async () => {
     const join = joinOf()
-    await expectRefused(await createSubprotocols(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
-    await (await enters(join, await createSubprotocols(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
+    await expectRefused(
+      await createSubprotocols(join, { expiresAtMs: Date.now() - 1 }),
+      'pass-expired',
+    )
+    await (
+      await enters(join, await createSubprotocols(join, { expiresAtMs: Date.now() + 60_000 }))
+    ).welcomed()
   })
 
   it('refuses a pass that was tampered with, or issued with another secret', async () => {
@@ -128,7 +141,9 @@ describe('admission to a room', () => {
     }
 
     const stranger = await passFor(newPeer())
-    await (await enters(join, await createSubprotocols(join), `/v1/rooms/gate?pass=${stranger}`)).welcomed()
+    await (
+      await enters(join, await createSubprotocols(join), `/v1/rooms/gate?pass=${stranger}`)
+    ).welcomed()
   })
 })
 

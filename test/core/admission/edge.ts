@@ -9,7 +9,7 @@ import {
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { decidePass, type PassIssuer } from '../../../protocol/core/admission/pass-issuer.ts'
-import { hashAudience, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
+import { encodePassRequest, hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import {
   nonceSearcher,
   sha256Block,

@@ -5,8 +5,8 @@ import { expect, it } from 'vitest'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import { decidePass } from '../../../protocol/core/admission/pass-issuer.ts'
 import {
-  hashAudience,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'

@@ -9,8 +9,8 @@ import {
   PROOF_OF_WORK_PUZZLES,
 } from '../../../protocol/core/admission/limits.ts'
 import {
-  hashAudience,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
   roomSocketBinding,
 } from '../../../protocol/core/admission/pass-request.ts'
@@ -63,7 +63,10 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
       const answered = challenge ?? makeClientChallenge(Date.now(), random)
       const audience = await hashAudience(hash, origin, network)
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
-      const socket = roomSocketBinding(room, session ?? (await deriveSessionId(hash, peer, join.session)))
+      const socket = roomSocketBinding(
+        room,
+        session ?? (await deriveSessionId(hash, peer, join.session)),
+      )
 
       return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))
     },

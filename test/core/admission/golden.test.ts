@@ -7,7 +7,7 @@ import { makeChallenge, readChallenge } from '../../../protocol/core/admission/c
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
-import { hashAudience, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
+import { encodePassRequest, hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'

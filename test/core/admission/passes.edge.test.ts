@@ -9,8 +9,8 @@ import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/l
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import {
-  hashAudience,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'

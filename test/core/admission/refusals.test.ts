@@ -12,7 +12,7 @@ import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/replay-cache.ts'
-import { isKeyOf, derivePeerId } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId, isKeyOf } from '../../../protocol/core/identity/keys.ts'
 import { readPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {

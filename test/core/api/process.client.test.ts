@@ -184,7 +184,9 @@ describe('an unmodified partysocket', () => {
     } as const
 
     const url = `${edge.url.replace('http', 'ws')}/v1/rooms/${encodeURIComponent(name)}?network=default`
-    const socket = new WebSocketOfParty(url, await createSubprotocols(hello), { minReconnectionDelay: 50 })
+    const socket = new WebSocketOfParty(url, await createSubprotocols(hello), {
+      minReconnectionDelay: 50,
+    })
     socket.binaryType = 'arraybuffer'
     const kinds: string[] = []
     const texts: unknown[] = []

@@ -13,7 +13,7 @@ import {
   Ledger,
   NOTHING,
 } from '../../../protocol/core/edge/budget/machine.ts'
-import { quotaError, findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+import { findQuotaProblem, quotaError } from '../../../protocol/core/edge/budget/quota.ts'
 
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
@@ -160,7 +160,9 @@ describe('allowances', () => {
 
 it("recognises our quota errors and Cloudflare's, even when they are wrapped in another error", () => {
   const cloudflare = new Error('Exceeded allowed rows written in Durable Objects free tier.')
-  expect(findQuotaProblem(new Error('Failed query', { cause: cloudflare }))).toContain('rows written')
+  expect(findQuotaProblem(new Error('Failed query', { cause: cloudflare }))).toContain(
+    'rows written',
+  )
   expect(findQuotaProblem(quotaError('used up'))).toBe('used up')
   expect(findQuotaProblem(new Error('Network connection lost.'))).toBeUndefined()
 })

@@ -12,7 +12,10 @@ import { createSubprotocols } from '../../support/passes.ts'
 
 async function joinRefusal(room: string) {
   const join = createJoinFrame()
-  const socket = RoomSocket.of(await upgrade(`/v1/rooms/${room}`, await createSubprotocols(join)), join)
+  const socket = RoomSocket.of(
+    await upgrade(`/v1/rooms/${room}`, await createSubprotocols(join)),
+    join,
+  )
   return { code: (await refusedFor(socket)).code, frames: socket.frames }
 }
 

@@ -41,7 +41,9 @@ describe('an unmodified partysocket', () => {
   it('joins a room, exchanges messages, and leaves', async () => {
     const alice = await party('party')
     await alice.next('welcome')
-    const bob = member(new WebSocket(roomUrl(edge.url, 'party'), await createSubprotocols(newJoin())))
+    const bob = member(
+      new WebSocket(roomUrl(edge.url, 'party'), await createSubprotocols(newJoin())),
+    )
     const { address } = await bob.next('welcome')
     expect((await bob.next('roster')).members.length).toBe(1)
     const { member: joined } = await alice.next('joined')
@@ -65,7 +67,9 @@ describe('an unmodified partysocket', () => {
     await edge.kill()
     await edge.up()
     await alice.next('welcome')
-    const bob = member(new WebSocket(roomUrl(edge.url, 'killed'), await createSubprotocols(newJoin())))
+    const bob = member(
+      new WebSocket(roomUrl(edge.url, 'killed'), await createSubprotocols(newJoin())),
+    )
     await bob.next('welcome')
     expect((await bob.next('roster')).members.length).toBe(1)
   })

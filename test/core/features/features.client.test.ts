@@ -27,7 +27,8 @@ describe('a feature', () => {
     other.peers.onMessage(() => void received.push('other'))
     const connected = new Promise((resolve) => echo.peers.onChange(resolve))
     expect(await connected).toMatchObject({ id })
-    await other.peers.send(id, Uint8Array.of(1)) // Bob does not have this feature, so nothing happens.
+    // Bob does not have this feature, so nothing happens.
+    await other.peers.send(id, Uint8Array.of(1))
     await echo.peers.send(id, Uint8Array.of(2, 3))
     await expect.poll(() => received).toEqual(['echo true 2,3'])
   })

@@ -7,7 +7,7 @@ import { KEY_HEADER_BYTES, toIdPreimage } from '../../../protocol/core/crypto/id
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { compactVerifier } from '../../../protocol/core/identity/compact-signatures.ts'
-import { identityFromSeed, isKeyOf, derivePeerId } from '../../../protocol/core/identity/keys.ts'
+import { derivePeerId, identityFromSeed, isKeyOf } from '../../../protocol/core/identity/keys.ts'
 import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
 import { platformWith, random, suiteOf } from '../crypto/suites.ts'

@@ -2,7 +2,7 @@
 // SQLite and, in a real browser, IndexedDB, so they cannot use a test runner. A failed check
 // throws.
 
-import type { StorageEntry, Storage } from '../../../client/core/identity/storage.ts'
+import type { Storage, StorageEntry } from '../../../client/core/identity/storage.ts'
 
 export interface Opened {
   readonly storage: Storage

@@ -9,7 +9,13 @@ import {
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { createSubprotocols, passFor } from '../../support/passes.ts'
-import { requestRoute, codes, openRoomSocket, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
+import {
+  codes,
+  newAddress,
+  newJoin,
+  openRoomSocket,
+  requestRoute,
+} from '../admission/gate-requests.edge.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
@@ -30,7 +36,10 @@ describe('an overloaded isolate', () => {
 
       const from = newAddress()
       const before = earlyCount()
-      const asked = await codes(() => requestRoute('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST + 3)
+      const asked = await codes(
+        () => requestRoute('/v1/bootstrap', { from }),
+        OVERLOAD_ADDRESS_BURST + 3,
+      )
       expect(asked).toEqual([
         ...Array(OVERLOAD_ADDRESS_BURST).fill(undefined),
         ...Array(3).fill('rate-limited'),
@@ -91,7 +100,9 @@ describe('an overloaded isolate', () => {
       expect(seen(await preflight('https://app.example'))).toEqual(within)
       expect(seen(await preflight('https://evil.example'))[1]).toBeNull()
       expect(earlyCount()).toBe(before)
-      expect((await requestRoute('/v1/turn', { from, method: 'OPTIONS' })).code).toBe('rate-limited')
+      expect((await requestRoute('/v1/turn', { from, method: 'OPTIONS' })).code).toBe(
+        'rate-limited',
+      )
     }))
 
   it('limits peers with a valid pass individually instead of by IP address', () =>
@@ -129,7 +140,10 @@ describe('an overloaded isolate', () => {
     deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       // The number of requests stays below the limit of Cloudflare’s own rate limiter.
-      const asked = await codes(() => requestRoute('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST * 2)
+      const asked = await codes(
+        () => requestRoute('/v1/bootstrap', { from }),
+        OVERLOAD_ADDRESS_BURST * 2,
+      )
       expect(asked).not.toContain('rate-limited')
     }))
 })

@@ -12,7 +12,13 @@ import { counters } from '../../../workers/core/metrics/counters.ts'
 import { getClientAddress } from '../../../workers/core/middleware/client-address.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
-import { requestRoute, codes, openRoomSocket, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
+import {
+  codes,
+  newAddress,
+  newJoin,
+  openRoomSocket,
+  requestRoute,
+} from '../admission/gate-requests.edge.ts'
 import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
 
 const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
@@ -36,7 +42,9 @@ describe('a client IP address', () => {
       const critical = () => requestRoute('/metrics', { from })
       expect(await codes(critical, 6)).toEqual([...Array(5).fill('admin-off'), 'rate-limited'])
       expect((await requestRoute('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
-      expect(await codes(() => requestRoute('/v1/bootstrap'), 12)).toEqual(Array(12).fill(undefined))
+      expect(await codes(() => requestRoute('/v1/bootstrap'), 12)).toEqual(
+        Array(12).fill(undefined),
+      )
       vi.mocked(Date.now).mockReturnValue(Date.now() + 6_000)
       expect((await reads()).status).toBe(200)
     }))
@@ -223,7 +231,10 @@ describe('Cloudflare’s rate limiter', () => {
 describe('the request filter', () => {
   it('refuses an invalid or too large Content-Length without reading the body', async () => {
     const put = (length: string) =>
-      requestRoute('/v1/rooms/lobby/lease', { method: 'POST', headers: { 'Content-Length': length } })
+      requestRoute('/v1/rooms/lobby/lease', {
+        method: 'POST',
+        headers: { 'Content-Length': length },
+      })
     expect((await put(`${REQUEST_BYTES_MAX + 1}`)).code).toBe('too-large')
     expect((await put(`${REQUEST_BYTES_MAX}`)).code).not.toBe('too-large')
     expect((await put('-5')).code).toBe('malformed')
@@ -255,7 +266,8 @@ describe('the request filter', () => {
       await (await openRoomSocket('pages', { Origin: 'https://app.example' })).welcomed()
     }))
 
-  const from = (country?: string, asn?: number) => requestRoute('/v1/bootstrap', { cf: { country, asn } })
+  const from = (country?: string, asn?: number) =>
+    requestRoute('/v1/bootstrap', { cf: { country, asn } })
 
   it('allows or denies countries, and refuses unknown countries if there is an allow-list', async () => {
     await deployedWith({ COUNTRIES: 'DE,FR' }, async () => {

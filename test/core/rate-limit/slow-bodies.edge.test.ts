@@ -6,7 +6,7 @@ import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import worker from '../../../workers/index.ts'
-import { requestRoute, openRoomSocket, newAddress } from '../admission/gate-requests.edge.ts'
+import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 /** Rate limits only slow this attack down, so the tests do without them. */

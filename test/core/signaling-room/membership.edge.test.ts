@@ -4,7 +4,13 @@
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
-import { allSettled, createJoinFrame, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import {
+  allSettled,
+  createJoinFrame,
+  newPeer,
+  RoomSocket,
+  refusedFor,
+} from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { createSubprotocols } from '../../support/passes.ts'
 import { askWith, deployedWith } from './rooms.edge.ts'

@@ -7,7 +7,13 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { allSettled, createJoinFrame, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
+import {
+  allSettled,
+  createJoinFrame,
+  newPeer,
+  RoomSocket,
+  upgrade,
+} from '../../support/edge/socket.ts'
 import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 

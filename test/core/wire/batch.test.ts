@@ -6,10 +6,10 @@ import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import {
   BATCH_FRAMES_MAX,
-  splitFrames,
   MESSAGE_BYTES_MAX,
-  packMessages,
   packMessage,
+  packMessages,
+  splitFrames,
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 

@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
-import { requestRoute, newAddress } from '../../core/admission/gate-requests.edge.ts'
+import { newAddress, requestRoute } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 

@@ -147,7 +147,8 @@ describe('routing table', () => {
     table.remove(1)
     expect(table.emptyBuckets).toEqual([1, 2, 3, 4])
     table.remove(5)
-    expect(table.emptyBuckets).toEqual([]) // With only four neighbours, no bucket is reported as empty.
+    // With only four neighbours, no bucket is reported as empty.
+    expect(table.emptyBuckets).toEqual([])
   })
 
   it("rate-limits each neighbour's messages and bytes, and allows more as time passes", () => {

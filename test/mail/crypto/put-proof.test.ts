@@ -18,11 +18,11 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
   checkAccess,
-  utcDayNumber,
   envelopeHash,
   mailResource,
   type ProofContext,
   toEnvelopeId,
+  utcDayNumber,
   verifyProof,
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import type { Proof } from '../../../protocol/mail/frames.ts'

@@ -1,5 +1,5 @@
-// Connects a mailbox client to a scripted mailbox that can send any frame. `MailboxScenario` also checks the
-// client's invariants.
+// Connects a mailbox client to a scripted mailbox that can send any frame. `MailboxScenario` also
+// checks the client's invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'

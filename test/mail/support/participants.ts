@@ -25,9 +25,9 @@ import {
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   accessMac,
-  utcDayNumber,
   envelopeHash,
   mailResource,
+  utcDayNumber,
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import type { Proof, PutRequest } from '../../../protocol/mail/frames.ts'
 

@@ -254,7 +254,9 @@ it('bounds the memory that unfinished messages hold', needs('Linux'), async () =
   const payload = Buffer.alloc(31 * 2 ** 20)
 
   for (let count = 0; count < 20; count++) {
-    const offered = await createSubprotocols(newJoin(), { secret: edge.settings.PASS_SECRET as string })
+    const offered = await createSubprotocols(newJoin(), {
+      secret: edge.settings.PASS_SECRET as string,
+    })
     const upgrade = get(`${edge.url}/v1/rooms/room${count}`, {
       headers: { ...UPGRADE_HEADERS, 'Sec-WebSocket-Protocol': offered.join() },
     })

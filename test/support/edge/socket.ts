@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
-import { hash, createSubprotocols } from '../passes.ts'
+import { createSubprotocols, hash } from '../passes.ts'
 
 export interface CloseSeen {
   readonly code: number
@@ -50,7 +50,10 @@ export function newPeer(): Uint8Array {
   return peer
 }
 
-export function createJoinFrame(peer = newPeer(), options: Omit<JoinOptions, 'network'> = {}): JoinFrame {
+export function createJoinFrame(
+  peer = newPeer(),
+  options: Omit<JoinOptions, 'network'> = {},
+): JoinFrame {
   return {
     kind: 'join',
     version: options.version ?? WIRE_VERSION,

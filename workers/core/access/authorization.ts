@@ -11,7 +11,7 @@ import {
   type Right,
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
-import { type Lease, leaseLifetimeMs, createLease } from '../../../protocol/core/access/lease.ts'
+import { createLease, type Lease, leaseLifetimeMs } from '../../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'

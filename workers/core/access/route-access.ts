@@ -19,7 +19,7 @@ import {
 } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
-import { readBearer, type HttpRefusal, refuse } from '../refusal.ts'
+import { type HttpRefusal, readBearer, refuse } from '../refusal.ts'
 import { accessMode, grantLease, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 import { admitServer } from './server-credential.ts'

@@ -4,7 +4,7 @@ import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/co
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { BEARER, readBearer, type HttpRefusal } from '../refusal.ts'
+import { BEARER, type HttpRefusal, readBearer } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
 import { getLocalAccess } from './local-requests.ts'

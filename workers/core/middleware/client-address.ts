@@ -32,7 +32,9 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
   return limitsLocalRequests(env) ? 'local' : undefined
 }
 
-/** On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits. */
+/**
+ * On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits.
+ */
 function limitsLocalRequests(env: Env): boolean {
   const isSelfHosted = 'SELF_HOSTED' in env
   return fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env).RATE_LIMIT_LOCAL

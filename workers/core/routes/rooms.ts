@@ -5,7 +5,7 @@
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { toGridCell, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
+import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../../protocol/core/room/origin.ts'
 import {
   JOIN_HEADER,
   NEW_PASS_HEADER,

@@ -19,11 +19,11 @@ import {
   type Cost,
   covers,
   type Draw,
-  utcDayNumber,
   hasReserve,
   NOTHING,
   plus,
   type Refill,
+  utcDayNumber,
 } from './machine.ts'
 import { quotaError } from './quota.ts'
 

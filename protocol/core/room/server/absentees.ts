@@ -18,7 +18,7 @@ import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { FORMER_HOLDER_MS } from '../key/limits.ts'
 import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
-import type { Endpoint, ConnectedMember } from './member.ts'
+import type { ConnectedMember, Endpoint } from './member.ts'
 import type { StoredEntry } from './room-log.ts'
 
 /** Once this many endpoints are awaited, each witness is limited to `RESERVED_PER_WITNESS`. */

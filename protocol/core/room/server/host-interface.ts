@@ -9,7 +9,7 @@
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
-import type { Endpoint, ConnectedMember } from './member.ts'
+import type { ConnectedMember, Endpoint } from './member.ts'
 
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {
@@ -113,7 +113,11 @@ export type RoomEffect =
   /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: ConnectedMember }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
-  | { readonly kind: 'featureMessage'; readonly from: ConnectedMember; readonly message: Uint8Array }
+  | {
+      readonly kind: 'featureMessage'
+      readonly from: ConnectedMember
+      readonly message: Uint8Array
+    }
   /** Write the member's record to its socket attachment. */
   | { readonly kind: 'save'; readonly member: ConnectedMember }
   /** Count dropped input in the metrics. */

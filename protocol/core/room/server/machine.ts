@@ -61,7 +61,7 @@ import {
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
-import { type Endpoint, type ConnectedMember, setMetadata } from './member.ts'
+import { type ConnectedMember, type Endpoint, setMetadata } from './member.ts'
 import { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
 import { ownerKey } from './room-log.ts'
@@ -515,7 +515,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
-  #chargeSender(from: ConnectedMember, tokenCost: number, byteCost: number, frameType: number): boolean {
+  #chargeSender(
+    from: ConnectedMember,
+    tokenCost: number,
+    byteCost: number,
+    frameType: number,
+  ): boolean {
     const nowMs = this.#nowMs
     const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, tokenCost, nowMs)
     const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, byteCost, nowMs)

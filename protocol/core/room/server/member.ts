@@ -74,7 +74,11 @@ export function newMember(entry: RosterMember, nowMs: number, audience = 0): Con
  * Replaces the member's metadata. In a group, its first `originBytes` bytes stay, because the edge
  * wrote them (../origin.ts).
  */
-export function setMetadata(member: ConnectedMember, metadata: Uint8Array, originBytes: number): void {
+export function setMetadata(
+  member: ConnectedMember,
+  metadata: Uint8Array,
+  originBytes: number,
+): void {
   member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }
 

@@ -27,7 +27,7 @@ import type {
   RoomEffect,
 } from './host-interface.ts'
 import { CONNECTIONS_OF_PEER_MAX } from './limits.ts'
-import { type Endpoint, type ConnectedMember, newMember, setMetadata } from './member.ts'
+import { type ConnectedMember, type Endpoint, newMember, setMetadata } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
 import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'

@@ -13,7 +13,7 @@ import { toBase64url } from '../../base/encoding.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { addressSlot } from '../../wire/member-address.ts'
 import { Absentees } from './absentees.ts'
-import type { Endpoint, ConnectedMember, RoomHeader } from './member.ts'
+import type { ConnectedMember, Endpoint, RoomHeader } from './member.ts'
 import { RoomLog, type StoredEntry } from './room-log.ts'
 import { type ReconnectingMember, Shares } from './shares.ts'
 

@@ -75,7 +75,11 @@ export function welcomeFrames(
  * has read, it is returning from another edge. It then gets no replay, because it would mistake
  * the leaves that the move caused here for real ones.
  */
-function missedFrames(context: WelcomeContext, member: ConnectedMember, { stay }: JoinFrame): Uint8Array[] {
+function missedFrames(
+  context: WelcomeContext,
+  member: ConnectedMember,
+  { stay }: JoinFrame,
+): Uint8Array[] {
   const { state, replayedBytes, nowMs } = context
   const wantsReplay = stay !== undefined && stay.logId !== 0
   if (!wantsReplay || stay.logId > state.logId) {
@@ -99,7 +103,10 @@ function missedFrames(context: WelcomeContext, member: ConnectedMember, { stay }
  * member before the restart, so that claim counts only if another member awaits this one. The
  * joins of the current members are always included, because the roster lists them anyway.
  */
-function entriesSinceRestart({ state, roster }: WelcomeContext, member: ConnectedMember): StoredEntry[] {
+function entriesSinceRestart(
+  { state, roster }: WelcomeContext,
+  member: ConnectedMember,
+): StoredEntry[] {
   const awaitedFrom = state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
   const first = Math.min(member.joinPosition, awaitedFrom)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))

@@ -7,7 +7,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
-import { type Identity, derivePeerId } from '../../identity/keys.ts'
+import { derivePeerId, type Identity } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { RANDOM_BYTES } from './header.ts'
 import {

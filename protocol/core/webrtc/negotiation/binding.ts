@@ -211,7 +211,9 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
   /** True if the peer has answered our join, and we have not passed that answer on yet. */
   get #holdsAccept(): boolean {
-    return this.#undelivered !== undefined && readHandshakeType(this.#undelivered.bytes) === 'accept'
+    return (
+      this.#undelivered !== undefined && readHandshakeType(this.#undelivered.bytes) === 'accept'
+    )
   }
 }
 

@@ -134,7 +134,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
       case 'linked': {
         const { peer, node } = input
-        // A link is inbound unless we were connecting to the peer. A known link keeps its direction.
+        // A link is inbound unless we were connecting to the peer. A known link keeps its
+        // direction.
         const isInbound = this.#linked.get(peer)?.isInbound ?? !this.#connecting.delete(peer)
         this.#linked.set(peer, { peer, node, isInbound })
         return

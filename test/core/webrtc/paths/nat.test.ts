@@ -3,7 +3,11 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { type Candidate, type Gathered, inferNatType } from '../../../../protocol/core/webrtc/paths/nat.ts'
+import {
+  type Candidate,
+  type Gathered,
+  inferNatType,
+} from '../../../../protocol/core/webrtc/paths/nat.ts'
 import {
   decodeProfile,
   encodeProfile,

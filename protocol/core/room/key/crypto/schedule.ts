@@ -13,7 +13,7 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
-import { membershipBytes, type EndpointCredentials } from '../credentials.ts'
+import { type EndpointCredentials, membershipBytes } from '../credentials.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
 export const ID_BYTES = 16
@@ -71,7 +71,11 @@ export function passwordProof(passwordKey: Uint8Array, member: EndpointCredentia
  * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
  * nonce, so it cannot have been recorded before the member joined.
  */
-export function linkProof(passwordKey: Uint8Array, from: EndpointCredentials, to: EndpointCredentials): Uint8Array {
+export function linkProof(
+  passwordKey: Uint8Array,
+  from: EndpointCredentials,
+  to: EndpointCredentials,
+): Uint8Array {
   return mac(passwordKey, LABELS.link, membershipBytes(from), membershipBytes(to))
 }
 
