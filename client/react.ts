@@ -14,11 +14,11 @@ import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import type {
+  DocumentMember,
   DocumentOptions,
   ListedDocument,
   MailHistory,
   MailHistoryOptions,
-  Member,
   SharedDocument,
 } from './documents/index.ts'
 import { connect, identities } from './index.ts'
@@ -169,7 +169,7 @@ const loadDocuments = () => loadCode(() => import('./documents/index.ts'))
 
 /** The status and members of a document, which `useDocument` returns beside it. */
 export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
-  readonly members: Member[]
+  readonly members: DocumentMember[]
 }
 
 type JoinedRoom = Pick<Room, 'name' | 'state'>

@@ -18,11 +18,11 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
   checkAccess,
-  dayOf,
   envelopeHash,
   mailResource,
   type ProofContext,
   toEnvelopeId,
+  utcDayNumber,
   verifyProof,
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import type { Proof } from '../../../protocol/mail/frames.ts'
@@ -47,7 +47,7 @@ const deskOf = async (mailbox: Uint8Array): Promise<ProofContext> => ({
 const desk = await deskOf(mailbox)
 const BOTH = { keys, strangers: true }
 
-const day = dayOf(NOW_MS)
+const day = utcDayNumber(NOW_MS)
 async function access(key = keys[0] as Uint8Array, on = day, to = mailbox): Promise<Proof> {
   return { kind: 'access', day: on, mac: await accessMac(hash, key, to, on, ofEnvelope) }
 }

@@ -24,7 +24,7 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
     return undefined
   }
 
-  const address = addressOf(request)
+  const address = getClientAddress(request)
   if (address !== undefined) {
     return address
   }
@@ -32,7 +32,9 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
   return limitsLocalRequests(env) ? 'local' : undefined
 }
 
-/** On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits. */
+/**
+ * On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits.
+ */
 function limitsLocalRequests(env: Env): boolean {
   const isSelfHosted = 'SELF_HOSTED' in env
   return fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env).RATE_LIMIT_LOCAL
@@ -74,7 +76,7 @@ export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
 }
 
 /** Returns the client's address, or undefined if it is unknown or a loopback address. */
-export function addressOf(request: Request): string | undefined {
+export function getClientAddress(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
   if (address === undefined || address === '' || isLoopback(address)) {
     return undefined
