@@ -7,6 +7,7 @@
 import type {
   ChannelName,
   DeclaredMessage,
+  DeclaredPresence,
   NameArgument,
 } from '../protocol/core/base/declarations.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
@@ -15,6 +16,7 @@ import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from 
 import { loadCode } from './core/base/lazy-code.ts'
 import type {
   DocumentOptions,
+  DocumentRoom,
   ListedDocument,
   MailHistory,
   MailHistoryOptions,
@@ -220,11 +222,11 @@ const DOCUMENTS: HandleKind<
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
  */
-export function useDocument(
+export function useDocument<Presence extends object = DeclaredPresence>(
   waypost: Pending<Waypost>,
   document: string | { readonly room: string } | null | undefined,
-  options?: DocumentOptions,
-): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>]
+  options?: DocumentOptions<Presence>,
+): [SharedDocument<Presence> | undefined, HandleStatus & Partial<DocumentDetails>]
 /**
  * Opens a room's document, once the room has been joined. To show this device's copy offline too,
  * call `useDocument(waypost, { room: 'acme/board' })` instead.
@@ -233,10 +235,10 @@ export function useDocument(
  * const [room] = useRoom(waypost, 'acme/board')
  * const [board, { role }] = useDocument(room)
  */
-export function useDocument(
-  room: Pending<Pick<Room, 'name' | 'state'>>,
-  options?: Omit<DocumentOptions, 'password'>,
-): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>]
+export function useDocument<Presence extends object = DeclaredPresence>(
+  room: Pending<DocumentRoom<Presence>>,
+  options?: Omit<DocumentOptions<Presence>, 'password'>,
+): [SharedDocument<Presence> | undefined, HandleStatus & Partial<DocumentDetails>]
 export function useDocument(
   parent: Pending<Waypost | JoinedRoom>,
   ...rest: [(DocumentName | DocumentOptions | null | undefined)?, (DocumentOptions | undefined)?]
@@ -260,7 +262,7 @@ export function useDocument(
  * const todos = useContent(notes, (doc) => doc.getArray<string>('todos').toArray())
  */
 export function useContent<Value>(
-  document: SharedDocument | undefined,
+  document: SharedDocument<object> | undefined,
   select: (doc: SharedDocument['doc']) => Value,
 ): Value | undefined {
   const watch = (doc: SharedDocument['doc'], changed: () => void) => {

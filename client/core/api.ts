@@ -1000,10 +1000,10 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * @example
    * await dm.send('Lunch?', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
    */
-  send(
+  send<Recipient extends To>(
     message: Message,
-    options: MailOptions & { readonly to: readonly To[] },
-  ): Promise<(Receipt & { readonly to: To })[]>
+    options: MailOptions & { readonly to: readonly Recipient[] },
+  ): Promise<(Receipt & { readonly to: Recipient })[]>
   /**
    * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at
    * once, even offline, so you can show the message as pending and match it with its `receipt`
@@ -1021,6 +1021,16 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
     message: Message,
     options: MailOptions & { readonly to: To },
   ): Promise<Receipt> & Pick<Receipt, 'id'>
+  /**
+   * Takes a `to` that may be one recipient or a list, and resolves with one receipt or a list.
+   *
+   * @example
+   * await dm.send('Lunch?', { to: room.peers.length > 0 ? room.peers : { userId: 'bob' } })
+   */
+  send(
+    message: Message,
+    options: MailOptions & { readonly to: To | readonly To[] },
+  ): Promise<Receipt | (Receipt & { readonly to: To })[]>
   /**
    * Sends a message, and resolves with the value that the peer's listener returns.
    *
@@ -1075,10 +1085,10 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    * @example
    * await chat.send('Psst', { to: room.peers.filter(({ claims }) => claims?.role === 'teacher') })
    */
-  send(
+  send<Recipient extends To>(
     message: Message,
-    options: SendOptions & { readonly to: readonly To[] },
-  ): Promise<(Receipt & { readonly to: To })[]>
+    options: SendOptions & { readonly to: readonly Recipient[] },
+  ): Promise<(Receipt & { readonly to: Recipient })[]>
   /**
    * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the
    * relay has it, or immediately if nobody else is in the room. While the client is disconnected,
@@ -1089,6 +1099,18 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    * await chat.send('Hello, everyone')
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
+  /**
+   * Takes a `to` that may be one recipient, a list, or undefined for everyone. It resolves with a
+   * list of receipts only if `to` is a list.
+   *
+   * @example
+   * const teachers = room.peers.filter(({ claims }) => claims?.role === 'teacher')
+   * await chat.send('Help!', { to: teachers.length > 0 ? teachers : undefined })
+   */
+  send(
+    message: Message,
+    options?: SendOptions & { readonly to?: To | readonly To[] | undefined },
+  ): Promise<Receipt | (Receipt & { readonly to: To })[]>
   /**
    * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that
    * fails does not make the call reject.

@@ -40,7 +40,13 @@ import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
-import { addressOf, belongsTo, type Endpoint } from './base/types.ts'
+import {
+  addressOf,
+  adviceForUserId,
+  belongsTo,
+  describeRecipient,
+  type Endpoint,
+} from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
@@ -530,7 +536,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     let link = this.links.all.get(connectionId)
     const isNamedEndpoint = link?.isKnown && link.id === id
     if (!isNamedEndpoint) {
-      link = what === undefined ? this.links.of(id) : this.links.find(id, what)
+      link = what === undefined ? this.links.of(id) : this.links.find(id, what, adviceForUserId)
     }
 
     return link?.isVisible ? link : undefined
@@ -543,8 +549,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
   }
 
   #throwUnreachable(to: To, hint?: string): never {
-    const { id, userId } = addressOf(to)
-    const problem = `the peer ${id ?? userId} is in no room with this client`
+    const problem = `${describeRecipient(to)} is in no room with this client`
     throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
   }
 

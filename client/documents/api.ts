@@ -14,6 +14,7 @@ import type {
   On,
   PresenceEvents,
   PresenceScope,
+  Room,
 } from '../core/index.ts'
 
 /**
@@ -21,7 +22,7 @@ import type {
  * the document. The call waits for the edge only the first time that this device opens a URL, or a
  * room's document without a password.
  */
-export interface DocumentOptions extends CallOptions {
+export interface DocumentOptions<Presence extends object = DeclaredPresence> extends CallOptions {
   /**
    * Lets everyone who knows the name and the password read and write. Without a password, the
    * document is private until you invite others. Generate it with `crypto.randomUUID()`, because
@@ -29,7 +30,7 @@ export interface DocumentOptions extends CallOptions {
    */
   readonly password?: string
   /** Your initial presence, which the others see as `peer.presence`. */
-  readonly presence?: Partial<DeclaredPresence>
+  readonly presence?: Partial<NoInfer<Presence>>
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
@@ -52,16 +53,25 @@ export interface DocumentOptions extends CallOptions {
 }
 
 /**
+ * A room whose document you open. The document's presence has the same type as the room's, unless
+ * the call has a type argument, in which case any room will do.
+ */
+export type DocumentRoom<Presence extends object = DeclaredPresence> =
+  | Pick<Room<Presence>, 'name' | 'state' | 'presence'>
+  | Pick<Room, 'name' | 'state'>
+
+/**
  * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot
  * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
  * Its `state` is `connected` once it has received everything that the edge has stored.
  *
  * Its `peers` are those who have it open, and only its members can see their presence. All
- * fields of that are optional, because a document can be opened without one.
+ * fields of that are optional, because a document can be opened without one. To give it
+ * a type other than your `Presence`, call `openDocument<Caret>(…)`.
  */
-export interface SharedDocument
+export interface SharedDocument<Presence extends object = DeclaredPresence>
   extends Handle,
-    Omit<PresenceScope<Partial<DeclaredPresence>>, 'on'> {
+    Omit<PresenceScope<Partial<Presence>>, 'on'> {
   /**
    * Identifies the document for all members. Tokens and the `authorize` hook name documents by this
    * id.
@@ -177,7 +187,7 @@ export interface SharedDocument
    * @example
    * notes.on('status', ({ saved }) => console.log(saved === 'edge' ? 'Saved' : 'Saving …'))
    */
-  readonly on: On<DocumentEvents>
+  readonly on: On<DocumentEvents<Presence>>
 }
 
 /** An earlier version of a shared document, as returned by `versionAt()`. */
@@ -189,9 +199,10 @@ export interface DocumentVersion {
 }
 
 /** The events of a shared document. */
-export interface DocumentEvents extends PresenceEvents<Partial<DeclaredPresence>> {
+export interface DocumentEvents<Presence extends object = DeclaredPresence>
+  extends PresenceEvents<Partial<Presence>> {
   /** `role`, `saved` or `error` changed. */
-  status(document: SharedDocument): void
+  status(document: SharedDocument<Presence>): void
   /** The list of members changed. */
   members(members: Member[]): void
 }

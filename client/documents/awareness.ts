@@ -29,8 +29,8 @@ const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(do
  * const awareness = getAwareness(notes)
  * awareness.setLocalStateField('user', { name: 'Ada', color: '#6741d9' })
  */
-export function getAwareness(document: SharedDocument): Awareness {
-  return adapterFor(document).awareness
+export function getAwareness(document: SharedDocument<object>): Awareness {
+  return adapterFor(document as SharedDocument).awareness
 }
 
 class AwarenessAdapter {

@@ -10,12 +10,14 @@ import type {
   CallOptions,
   ChannelName,
   DeclaredMessage,
+  DeclaredPresence,
   NameArgument,
   Room,
   Waypost,
 } from '../core/index.ts'
 import type {
   DocumentOptions,
+  DocumentRoom,
   ListedDocument,
   ListListener,
   ListOptions,
@@ -29,6 +31,7 @@ export type {
   DocumentEvents,
   DocumentMembers,
   DocumentOptions,
+  DocumentRoom,
   DocumentVersion,
   FieldsOptions,
   ListedDocument,
@@ -70,11 +73,11 @@ if (typeof location !== 'undefined') {
  * const notes = await openDocument(connecting, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
  */
-export function openDocument(
+export function openDocument<Presence extends object = DeclaredPresence>(
   waypost: Waypost | Promise<Waypost>,
   document: string | { readonly room: string },
-  options?: DocumentOptions,
-): Promise<SharedDocument>
+  options?: DocumentOptions<Presence>,
+): Promise<SharedDocument<Presence>>
 /**
  * Opens a room's document, which belongs to everyone who may enter the room. Its key comes from the
  * room's password if there is one. Otherwise your server supplies it, and the user's token decides
@@ -88,10 +91,10 @@ export function openDocument(
  * const board = await openDocument(await waypost.join('acme/board'))
  * board.doc.getArray('cards').push(['Ship it'])
  */
-export function openDocument(
-  room: Pick<Room, 'name' | 'state'>,
-  options?: Omit<DocumentOptions, 'password'>,
-): Promise<SharedDocument>
+export function openDocument<Presence extends object = DeclaredPresence>(
+  room: DocumentRoom<Presence>,
+  options?: Omit<DocumentOptions<Presence>, 'password'>,
+): Promise<SharedDocument<Presence>>
 export async function openDocument(
   source: Waypost | Promise<Waypost> | Pick<Room, 'name' | 'state'>,
   documentOrOptions?: string | { readonly room: string } | DocumentOptions,

@@ -8,7 +8,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
 import {
-  addressOf,
+  describeRecipient,
   extendCore,
   getEdges,
   type Handling,
@@ -93,8 +93,7 @@ class ChannelRouter implements MessageRouter {
       return this.port.sendByLink(to, data, options)
     }
 
-    const { id, userId } = addressOf(to)
-    const message = `the peer ${id ?? userId} is in no room with this client`
+    const message = `${describeRecipient(to)} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
     throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
   }

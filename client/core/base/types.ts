@@ -52,6 +52,17 @@ export function addressOf(to: To): Partial<Endpoint & Contact> {
   return address
 }
 
+/** Advice for a caller who may have passed a user's id as if it were a peer's. */
+export function adviceForUserId(text: string): string {
+  return `To address a user, pass { userId: ${JSON.stringify(text)} }.`
+}
+
+/** Names a recipient in an error's message. */
+export function describeRecipient(to: To): string {
+  const { id, userId } = addressOf(to)
+  return id === undefined ? `the user ${userId}` : `the peer ${id}`
+}
+
 /**
  * Returns true if the endpoint belongs to the peer in `to`, or to the user if `to` names no peer.
  */

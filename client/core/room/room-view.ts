@@ -20,6 +20,7 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
+import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type Departure,
@@ -49,7 +50,15 @@ import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
-import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
+import {
+  addressOf,
+  adviceForUserId,
+  belongsTo,
+  contactOf,
+  describeRecipient,
+  type Endpoint,
+  isServerUser,
+} from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
   type Arrival,
@@ -864,7 +873,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #findEndpoints(to: To): readonly KnownMember[] {
     this.#checkOpen()
 
-    const { id, userId, connectionId } = addressOf(to)
+    const { connectionId } = addressOf(to)
     const named = this.#members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) {
       return [named]
@@ -879,7 +888,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     throw new WaypostError(
       'peer-unreachable',
-      `the peer ${id ?? userId} is not in the room '${this.room}'`,
+      `${describeRecipient(to)} is not in the room '${this.room}'`,
+      typeof to === 'string' && !isPeerId(to) ? { hint: adviceForUserId(to) } : {},
     )
   }
 

@@ -23,7 +23,7 @@ export const HINTS = {
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
-    'Try again when the peer is back. Only mail (`waypost.channel().send` with an `identity`) waits for it.',
+    'Try again when the peer is back. Only `waypost.channel()` with `features: [mail]` waits for it.',
   declined: 'The peer rejected the request, or could not answer it.',
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',
@@ -105,10 +105,14 @@ export class WaypostError extends Error {
   declare readonly messageId?: string
   /**
    * Set when a call with a list in `to` fails. It has the recipients that failed, as you named
-   * them, each with its own error. The call has succeeded for all others.
+   * them, each with its own error. The call has succeeded for all others. `to.userId` is undefined
+   * for a recipient that you named by its peer id.
    */
   declare readonly failures?: readonly {
-    readonly to: string | { readonly id: string } | { readonly userId: string }
+    readonly to:
+      | (string & { readonly id?: undefined; readonly userId?: undefined })
+      | { readonly id: string; readonly userId?: string | undefined }
+      | { readonly id?: undefined; readonly userId: string }
     readonly error: WaypostError
   }[]
   /**

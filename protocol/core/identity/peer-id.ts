@@ -29,13 +29,18 @@ export function peerIdText(bytes: Uint8Array): PeerId {
   return `b${toBase32(multihash)}` as PeerId
 }
 
-export function checkPeerId(text: string): asserts text is PeerId {
+/** `advice` is appended to the message if the text is malformed. */
+export function checkPeerId(
+  text: string,
+  advice?: (text: string) => string,
+): asserts text is PeerId {
   if (typeof text !== 'string') {
     throw new TypeError('a peer id must be a string')
   }
 
   if (!isPeerId(text)) {
-    throw new RangeError(`not a peer id: ${JSON.stringify(text)}`)
+    const problem = `not a peer id: ${JSON.stringify(text)}`
+    throw new RangeError(advice ? `${problem}. ${advice(text)}` : problem)
   }
 }
 

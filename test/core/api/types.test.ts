@@ -1,7 +1,15 @@
 // Checks that the public types accept typical application code and reject common mistakes.
 
 import { expect, expectTypeOf, it } from 'vitest'
-import type { MessageInfo, Peer, Room, Waypost } from '../../../client/index.ts'
+import type {
+  MessageInfo,
+  Peer,
+  Receipt,
+  Room,
+  To,
+  Waypost,
+  WaypostError,
+} from '../../../client/index.ts'
 
 interface Cursor {
   x: number
@@ -78,6 +86,38 @@ async function useTypes(waypost: Waypost): Promise<void> {
   await using short = await waypost.join('short')
   short.name.at(0)
 }
+
+/** This function is only type-checked and never runs. */
+async function useRecipients(waypost: Waypost, room: Room, oneOrMany: To | To[]): Promise<void> {
+  const chat = room.channel<string>('chat')
+  const mail = waypost.channel<string>('mail')
+  const users = [{ userId: 'bob' }, { userId: 'cy' }]
+
+  type Receipts = Receipt | (Receipt & { readonly to: To })[]
+  const usersOrEveryone = users.length > 0 ? users : undefined
+  expectTypeOf(await chat.send('Hi', { to: usersOrEveryone })).toEqualTypeOf<Receipts>()
+  expectTypeOf(await chat.send('Hi', { to: oneOrMany })).toEqualTypeOf<Receipts>()
+  expectTypeOf(await mail.send('Hi', { to: oneOrMany })).toEqualTypeOf<Receipts>()
+  expectTypeOf<{ to: undefined }>().not.toExtend<Parameters<typeof mail.send>[1]>()
+
+  expectTypeOf(await chat.send('Hi')).toEqualTypeOf<Receipt>()
+  expectTypeOf(mail.send('Hi', { to: { userId: 'bob' } }).id).toBeString()
+
+  const userReceipts = await mail.send('Hi', { to: users })
+  expectTypeOf(userReceipts.map(({ to }) => to.userId)).toEqualTypeOf<string[]>()
+  const peerReceipts = await chat.send('Hi', { to: room.peers })
+  expectTypeOf(peerReceipts.map(({ to }) => to)).toEqualTypeOf<Peer[]>()
+  expectTypeOf(await chat.send('Hi', { to: [room.self, 'bciq', { userId: 'bob' }] })).toBeArray()
+
+  await mail.send('Hi', { to: users }).catch(({ failures = [] }: WaypostError) => {
+    expectTypeOf(failures.map(({ to }) => to.userId)).toEqualTypeOf<(string | undefined)[]>()
+    return mail.send('Hi', { to: failures.map(({ to }) => to) })
+  })
+}
+
+it('`to` may be one, many or everyone, and the results keep the type of a list', () => {
+  expect(useRecipients).toBeTypeOf('function')
+})
 
 it('the API’s types accept correct use and reject mistakes', () => {
   expect(useTypes).toBeTypeOf('function')

@@ -77,6 +77,30 @@ describe('in a room', () => {
     expect(received).toEqual([])
   })
 
+  it('suggests { userId } for the name of a user, in a room and in mail', async () => {
+    const advice = 'To address a user, pass { userId: "bob" }.'
+
+    const inRoom = ada.run(() => room.channel('chat').send('hi', { to: ['bob'] }))
+    await expect(inRoom).rejects.toMatchObject({ hint: advice })
+
+    const byMail = ada.run((waypost) => waypost.channel('dm').send('hi', { to: ['bob'] }))
+    await expect(byMail).rejects.toThrow(`not a peer id: "bob". ${advice}`)
+  })
+
+  it('calls an absent user a user, and advises the feature for mail', async () => {
+    const sending = ada.run(() => room.channel('chat').send('hi', { to: NOBODY }))
+    await expect(sending).rejects.toMatchObject({
+      message: `the user ${NOBODY.userId} is not in the room 'lobby'`,
+      hint: expect.stringContaining('features: [mail]'),
+    })
+  })
+
+  it('sends to everyone if `to` is undefined', async () => {
+    await ada.run(() => room.channel('chat').send('hi', { to: undefined }))
+    await team.advance(MINUTE)
+    expect(received).toHaveLength(4)
+  })
+
   it('sends nothing if an entry is not a recipient', async () => {
     const sending = ada.run(() => room.channel('chat').send('hi', { to: [CY, undefined as never] }))
     await expect(sending).rejects.toThrow('must be a peer')

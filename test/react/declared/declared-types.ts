@@ -3,8 +3,17 @@
 
 import { expectTypeOf } from 'vitest'
 import type { Connecting, Peer, Presence, Room, Waypost } from 'waypost'
-import { openMailHistory } from 'waypost/documents'
-import { useChannel, useListener, useMailHistory, usePeers, useRoom, useSelf } from 'waypost/react'
+import { getAwareness, openDocument, openMailHistory, type SharedDocument } from 'waypost/documents'
+import {
+  useChannel,
+  useContent,
+  useDocument,
+  useListener,
+  useMailHistory,
+  usePeers,
+  useRoom,
+  useSelf,
+} from 'waypost/react'
 import type { Backend } from 'waypost/server'
 
 declare module 'waypost' {
@@ -47,6 +56,37 @@ export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
   })
 
   await waypost.join<object>('without presence')
+}
+
+type Caret = { selection: string }
+type Player = { score: number }
+
+export async function documents(waypost: Waypost, game: Room<Player>): Promise<void> {
+  const notes = await openDocument(waypost, 'notes', { presence: { name: 'Ada' } })
+  expectTypeOf(notes).toEqualTypeOf<SharedDocument<Presence>>()
+
+  const draft = await openDocument<Caret>(waypost, 'draft', { presence: { selection: '' } })
+  draft.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Caret>>())
+  getAwareness(draft)
+
+  const board = await openDocument(game, { presence: { score: 0 } })
+  expectTypeOf(board.presence).toEqualTypeOf<Partial<Player>>()
+  expectTypeOf((await openDocument<Caret>(game)).presence).toEqualTypeOf<Partial<Caret>>()
+}
+
+export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefined): void {
+  const [notes] = useDocument(waypost, 'notes')
+  expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
+
+  const [draft] = useDocument<Caret>(waypost, { room: 'team' })
+  expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<Partial<Caret>[]>()
+  useContent(draft, (doc) => doc.guid)
+
+  const [board] = useDocument(game)
+  expectTypeOf(board?.presence).toEqualTypeOf<Partial<Player> | undefined>()
+
+  const [rules] = useDocument<Caret>(game, { presence: { selection: '' } })
+  expectTypeOf(rules?.presence).toEqualTypeOf<Partial<Caret> | undefined>()
 }
 
 export async function channels(waypost: Waypost, room: Room, peer: Peer): Promise<void> {
