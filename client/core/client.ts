@@ -41,11 +41,11 @@ import { type FeatureName, importHint, missingFeatureError } from './base/missin
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { mergePresence } from './base/presence.ts'
 import {
-  addressOf,
   adviceForUserId,
   belongsTo,
   describeRecipient,
   type Endpoint,
+  parseRecipient,
 } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
@@ -84,7 +84,7 @@ const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('ma
 const clients = new WeakMap<object, WaypostClient>()
 
 /** Returns the client behind an object that `connect()` or `join()` returned. */
-export function clientOf(waypost: object): WaypostClient {
+export function getClient(waypost: object): WaypostClient {
   const client = clients.get(waypost)
   if (client === undefined) {
     throw new TypeError('expected a client returned by `await connect()`')
@@ -528,7 +528,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
    * when `to` is invalid or the client is closed.
    */
   linkTo(to: To, what?: string): PeerLink | undefined {
-    const { id = this.#findPeerOfUser(to), connectionId = '' } = addressOf(to)
+    const { id = this.#findPeerOfUser(to), connectionId = '' } = parseRecipient(to)
     if (id === undefined) {
       return undefined
     }

@@ -29,6 +29,7 @@ import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 
 export type {
   DocumentEvents,
+  DocumentMember,
   DocumentMembers,
   DocumentOptions,
   DocumentRoom,
@@ -37,7 +38,6 @@ export type {
   ListedDocument,
   ListListener,
   ListOptions,
-  Member,
   Role,
   SharedDocument,
   SharedFields,

@@ -14,6 +14,7 @@ import {
   type Handling,
   type LinkedMessage,
   type MessageRouter,
+  parseRecipient,
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'

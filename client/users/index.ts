@@ -26,7 +26,7 @@ const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
  * Returns the client's view of the user directory. It also exists for ephemeral identities and on
  * open edges, where it finds nobody.
  */
-export function usersOf(waypost: Waypost): Users {
+export function getUsers(waypost: Waypost): Users {
   return usersOfHost(getFeatureHost(waypost, 'users'))
 }
 
@@ -34,10 +34,10 @@ export type { Sender } from './lookups.ts'
 export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export {
+  deriveSealingSeed,
+  deriveUserSealingKeys,
   fetchKeys,
   SEALING_SEED_USE,
-  sealingKeysOf,
-  sealingSeedOf,
   signSealingKey,
   type UserKeys,
 } from './sealing-key.ts'

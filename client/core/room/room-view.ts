@@ -51,13 +51,13 @@ import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
 import {
-  addressOf,
   adviceForUserId,
   belongsTo,
-  contactOf,
   describeRecipient,
   type Endpoint,
   isServerUser,
+  parseRecipient,
+  toContact,
 } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
@@ -406,7 +406,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
     const { connectionId } = endpoint
     const via = this.#findVia(connectionId)
-    return { ...contactOf(endpoint), connectionId, state, presence, via }
+    return { ...toContact(endpoint), connectionId, state, presence, via }
   }
 
   #findVia(connectionId: string): Via | undefined {
@@ -851,7 +851,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   findOwnEndpoint(to: To): Endpoint | undefined {
     const { endpoint } = this.#selfAndHost
-    const isThisTab = addressOf(to).connectionId === endpoint.connectionId
+    const isThisTab = parseRecipient(to).connectionId === endpoint.connectionId
     return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
   }
 
@@ -916,7 +916,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #findEndpoints(to: To): readonly KnownMember[] {
     this.#checkOpen()
 
-    const { connectionId } = addressOf(to)
+    const { connectionId } = parseRecipient(to)
     const named = this.#members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) {
       return [named]

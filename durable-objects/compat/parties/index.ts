@@ -5,7 +5,7 @@
 // A party is one object of such a class. Its guard is the `PartySockets` that tracks its sockets.
 
 import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
-import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
+import { getSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
@@ -101,7 +101,7 @@ class PartySockets extends CompatSockets<never> {
 
   protected override grantOf(socket: WebSocket): Grant | undefined {
     const { uri } = socket as Connection
-    return uri ? socketCallerOf(uri).grant : undefined
+    return uri ? getSocketCaller(uri).grant : undefined
   }
 
   /** Returns all sockets, or those whose tag `name` has this value. */
@@ -115,7 +115,7 @@ class PartySockets extends CompatSockets<never> {
 
   protected override readTags(socket: WebSocket): Tags {
     const { uri } = socket as Connection
-    return { ...(uri ? socketCallerOf(uri) : {}), grant: undefined, version: COMPAT_VERSION }
+    return { ...(uri ? getSocketCaller(uri) : {}), grant: undefined, version: COMPAT_VERSION }
   }
 
   /** Stands in for the attachment while sockets are restored after hibernation. */
@@ -155,7 +155,7 @@ function guardParty(binding: string, { prototype, socketLimits }: PartyClass): v
   prototype.fetch = async function (request) {
     const guard = getGuard(this)
     const isUpgrade = request.headers.has('Upgrade')
-    const isRefused = isUpgrade && !guard.admits(socketCallerOf(request.url))
+    const isRefused = isUpgrade && !guard.admits(getSocketCaller(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
   }
 }

@@ -14,8 +14,8 @@
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import {
-  costOf,
   isRelayable,
+  messageCost,
   PUBLISH_RATE,
   RELAYED_AGE_MAX_MS,
   SMALL_TOPIC_BELOW,
@@ -311,7 +311,7 @@ export class Outbox {
         continue
       }
 
-      cost += costOf(message)
+      cost += messageCost(message)
 
       if (cost > PUBLISH_RATE.burst) {
         break

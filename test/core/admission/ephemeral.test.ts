@@ -5,8 +5,8 @@ import { expect, it } from 'vitest'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import { decidePass } from '../../../protocol/core/admission/pass-issuer.ts'
 import {
-  audienceOf,
   encodePassRequest,
+  hashAudience,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'
@@ -28,7 +28,7 @@ import {
 
 const keys = await keysOf(1)
 const issuer = await createIssuer(keys)
-const audience = await audienceOf(hash, ORIGIN, NETWORK)
+const audience = await hashAudience(hash, ORIGIN, NETWORK)
 const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 
 // These two have the same keys, and differ only in their kind.
