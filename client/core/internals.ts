@@ -53,7 +53,7 @@ export { watchNetwork } from './base/page-events.ts'
 export { Channels } from './channels/channels.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { describeRecipient, belongsTo, toContact } from './base/types.ts'
+export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 
 // The details of talking to an edge.

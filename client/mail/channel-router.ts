@@ -14,7 +14,6 @@ import {
   type Handling,
   type LinkedMessage,
   type MessageRouter,
-  parseRecipient,
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'
