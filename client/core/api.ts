@@ -1109,16 +1109,18 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   /**
-   * Takes a `to` that may be one recipient, a list, or undefined for everyone. It resolves with a
-   * list of receipts only if `to` is a list.
+   * Takes a `to` that may be one recipient or a list, and resolves with one receipt or a list.
+   *
+   * For "these peers, or else everyone", leave out the options. `to: undefined` is refused, so that
+   * a failed search for a peer cannot send a private message to the whole room.
    *
    * @example
    * const teachers = room.peers.filter(({ claims }) => claims?.role === 'teacher')
-   * await chat.send('Help!', { to: teachers.length > 0 ? teachers : undefined })
+   * await chat.send('Help!', teachers.length > 0 ? { to: teachers } : undefined)
    */
   send(
     message: Message,
-    options?: SendOptions & { readonly to?: To | readonly To[] | undefined },
+    options?: SendOptions & { readonly to: To | readonly To[] },
   ): Promise<Receipt | (Receipt & { readonly to: To })[]>
   /**
    * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that

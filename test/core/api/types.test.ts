@@ -94,11 +94,15 @@ async function useRecipients(waypost: Waypost, room: Room, oneOrMany: To | To[])
   const users = [{ userId: 'bob' }, { userId: 'cy' }]
 
   type Receipts = Receipt | (Receipt & { readonly to: To })[]
-  const usersOrEveryone = users.length > 0 ? users : undefined
-  expectTypeOf(await chat.send('Hi', { to: usersOrEveryone })).toEqualTypeOf<Receipts>()
+  const usersOrEveryone = users.length > 0 ? { to: users } : undefined
+  expectTypeOf(await chat.send('Hi', usersOrEveryone)).toEqualTypeOf<Receipts>()
   expectTypeOf(await chat.send('Hi', { to: oneOrMany })).toEqualTypeOf<Receipts>()
   expectTypeOf(await mail.send('Hi', { to: oneOrMany })).toEqualTypeOf<Receipts>()
-  expectTypeOf<{ to: undefined }>().not.toExtend<Parameters<typeof mail.send>[1]>()
+
+  // The client refuses `to: undefined`, because it might be a peer that was not found.
+  type UsersOrUndefined = { to: typeof users | undefined }
+  expectTypeOf<UsersOrUndefined>().not.toExtend<Parameters<typeof chat.send>[1]>()
+  expectTypeOf<UsersOrUndefined>().not.toExtend<Parameters<typeof mail.send>[1]>()
 
   expectTypeOf(await chat.send('Hi')).toEqualTypeOf<Receipt>()
   expectTypeOf(mail.send('Hi', { to: { userId: 'bob' } }).id).toBeString()

@@ -95,8 +95,8 @@ describe('in a room', () => {
     })
   })
 
-  it('sends to everyone if `to` is undefined', async () => {
-    await ada.run(() => room.channel('chat').send('hi', { to: undefined }))
+  it('sends to everyone if the options are undefined', async () => {
+    await ada.run(() => room.channel('chat').send('hi', undefined))
     await team.advance(MINUTE)
     expect(received).toHaveLength(4)
   })
