@@ -1,3 +1,5 @@
+// The types that describe how a client gets into a document.
+
 import type { MemberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
 

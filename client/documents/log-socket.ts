@@ -1,3 +1,5 @@
+// Opens the socket to a document's log, and reports its frames and failures to a listener.
+
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'

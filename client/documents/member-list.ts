@@ -19,7 +19,20 @@ import { formatUrl, parseId, parseUrl } from './document-url.ts'
 import type { PublishedIdentity } from './membership.ts'
 import type { Replica } from './replica.ts'
 import type { RosterTask } from './sync-types.ts'
-import type { SyncedDocument } from './synced-document.ts'
+
+/** What the list needs from the document that owns it. */
+interface ListOwner {
+  readonly id: string
+  readonly isClosing: boolean
+  readonly hasLostAccess: boolean
+  report(): void
+  changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
+  within<Result>(
+    what: string,
+    work: (limits: CallOptions) => Promise<Result>,
+    options?: CallOptions,
+  ): Promise<Result>
+}
 
 const INVITATION_SEED_BYTES = 32
 
@@ -51,14 +64,14 @@ export class MemberList implements DocumentMembers {
   userIdsSnapshot = ''
   readonly #host: FeatureHost
   readonly #replica: Replica
-  readonly #document: SyncedDocument
+  readonly #document: ListOwner
   #sharing: (() => Promise<Sharing>) | undefined
   /** The members about whom we have asked the directory since the document was opened. */
   readonly #lookedUp = new Set<string>()
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
   readonly #lookups = new SerialQueue()
 
-  constructor(host: FeatureHost, replica: Replica, document: SyncedDocument) {
+  constructor(host: FeatureHost, replica: Replica, document: ListOwner) {
     this.#host = host
     this.#replica = replica
     this.#document = document

@@ -1,3 +1,5 @@
+// The types through which a replica's synchronization talks to its socket and to its owner.
+
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'

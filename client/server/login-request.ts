@@ -1,3 +1,5 @@
+// Reads and validates a page's request to the login handler.
+
 import { LOGIN_ACTIONS, type LoginRequest } from '../../protocol/core/access/login.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 

@@ -1,3 +1,5 @@
+// The limits on the sockets of a document's log, and on the frames that they may send.
+
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'

@@ -1,3 +1,5 @@
+// The types that describe one room in detail: its peers, their statuses and their links.
+
 import type { Metrics } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'

@@ -58,6 +58,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/mail/crypto/prekeys.ts',
     'protocol/mail/crypto/session.ts',
     'protocol/mail/mailbox/owner-connection.ts',
+    'protocol/server/jobs.ts#decodeJobResult',
     'protocol/server/member.ts#readValue',
     'protocol/topics/address.ts',
     'protocol/topics/relay/replay-log.ts',
@@ -86,6 +87,9 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   'It picks a part of a value that has already been decoded.': [
     'protocol/connections/frames.ts#parseEndpointKey',
+    'protocol/core/access/access.ts#parseDocumentScope',
+    'protocol/core/room/key/credentials.ts#readPasswordProof',
+    'protocol/core/room/key/credentials.ts#readPreimage',
     'protocol/monitoring/metrics.ts#readCount',
     'protocol/monitoring/metrics.ts#readPercentile',
     'protocol/topics/message.ts#readOriginalId',

@@ -1,3 +1,6 @@
+// Tracks this peer's own latency coordinate and its role as a hub, and decides when to publish
+// them.
+
 import type { Coordinate } from '../frames.ts'
 import { shouldBeHub } from './clusters.ts'
 import { coordinateAt, movedMs, refine } from './coordinates.ts'

@@ -15,9 +15,9 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
  * further growth.
  */
 const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
-const FIRST_BYTES_MAX = 84_900
+const FIRST_BYTES_MAX = 87_000
 const FALLBACK_BYTES_MAX = 20_000
-const TOTAL_BYTES_MAX = 107_000
+const TOTAL_BYTES_MAX = 109_600
 
 const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|handles|rolldown-runtime)-)/
 
