@@ -54,7 +54,7 @@ export { Channels } from './channels/channels.ts'
 export { sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { parseRecipient, belongsTo, toContact } from './base/types.ts'
+export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 
 // The details of talking to an edge.

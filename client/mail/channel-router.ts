@@ -8,12 +8,12 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
 import {
+  describeRecipient,
   extendCore,
   getEdges,
   type Handling,
   type LinkedMessage,
   type MessageRouter,
-  parseRecipient,
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'
@@ -93,8 +93,7 @@ class ChannelRouter implements MessageRouter {
       return this.port.sendByLink(to, data, options)
     }
 
-    const { id, userId } = parseRecipient(to)
-    const message = `the ${id ? 'peer' : 'user'} ${id ?? userId} is in no room with this client`
+    const message = `${describeRecipient(to)} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
     throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
   }
