@@ -12,7 +12,7 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import { type Endpoint, setAlarm, type Via } from '../core/index.ts'
@@ -78,11 +78,6 @@ export class Calls {
       throw new WaypostError('not-allowed', "the application's server receives no mail", {
         hint: 'Call your server over HTTP instead.',
       })
-    }
-
-    if (typeof id === 'string' && !isPeerId(id)) {
-      const quoted = JSON.stringify(id)
-      throw new RangeError(`not a peer id: ${quoted}; to name a user, pass { userId: ${quoted} }`)
     }
 
     const opening = this.#createCall(routed, deadlineMs)
