@@ -38,7 +38,7 @@ async function openIn(page: Page, name = 'notes'): Promise<Page> {
 }
 
 const stateOf = (page: Page) => page.evaluate('[text.toString(), notes.saved]')
-const usersOf = (page: Page) =>
+const getUsers = (page: Page) =>
   page.evaluate('notes.peers.flatMap((peer) => peer.presence.user ?? [])')
 const hasDirectLink = (page: Page) =>
   page.evaluate("waypost.status().report.links.some(({ via }) => via === 'direct')")
@@ -56,7 +56,7 @@ it('tabs and linked members sync in Chromium while the edge is down, and edits s
   await edge.kill()
   await ada.evaluate("text.insert(0, 'one'), notes.updatePresence({ user: 'Ada' })")
   await expect.poll(() => stateOf(bob), SOON).toEqual(['one', 'device'])
-  await expect.poll(() => usersOf(bob)).toEqual(['Ada'])
+  await expect.poll(() => getUsers(bob)).toEqual(['Ada'])
   const second = await openIn(await browser.tabBeside(ada))
   await second.evaluate("text.insert(3, ' two')")
 
@@ -66,7 +66,7 @@ it('tabs and linked members sync in Chromium while the edge is down, and edits s
 
   await second.close()
   await ada.evaluate('notes.close()')
-  await expect.poll(() => usersOf(bob)).toEqual([])
+  await expect.poll(() => getUsers(bob)).toEqual([])
   await ada.reload()
   expect(await stateOf(await openIn(ada))).toEqual(['one two', 'device'])
   await edge.up()

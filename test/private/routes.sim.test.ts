@@ -8,12 +8,12 @@ import { type SimHop, SimNetwork, type SimUser, TICK_MS } from './simulation/net
 import { probing } from './simulation/probing.ts'
 import { correlationAttack, deliveries, possibleSenders } from './simulation/scenarios.ts'
 
-const usersOf = (network: SimNetwork) =>
+const getUsers = (network: SimNetwork) =>
   [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
 
 it("shows an observer the same traffic on every user's link, whether or not the user sends messages", () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
-  const [ada, bob] = usersOf(network)
+  const [ada, bob] = getUsers(network)
   const cells = new Map<string, number>()
   network.onCell = (from, to, tick) => {
     for (const key of [
@@ -67,7 +67,7 @@ it('delivers a message in about 18 s, and returns its receipt after about 34 s i
 
 it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer %s', (how) => {
   const network = new SimNetwork({ seed: 1, users: 40, hopsOfLayer: 4 }).warmUp()
-  const users = usersOf(network)
+  const users = getUsers(network)
   const sendAll = () =>
     users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
 
@@ -102,7 +102,7 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
 
 it('tries twice to reach an offline peer, and sends the message to its mailbox after two minutes', () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
-  const [ada, bob] = usersOf(network)
+  const [ada, bob] = getUsers(network)
   bob.isOffline = true
   const message = network.send(ada, bob)
   const attempts: { tick: number; way: string; middle: string }[] = []
@@ -126,7 +126,7 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
 
 it('never sends a receipt to a mailbox', () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
-  const [ada, bob] = usersOf(network)
+  const [ada, bob] = getUsers(network)
   const message = network.send(ada, bob)
   let puts = 0
   network.onPut = () => puts++
@@ -140,7 +140,7 @@ it('holds messages while a layer has only two hops, and sends them once a third 
   const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
   network.closeHop(network.living('middle')[0] as SimHop)
   network.run(30)
-  const message = network.send(...(usersOf(network).slice(0, 2) as [SimUser, SimUser]))
+  const message = network.send(...(getUsers(network).slice(0, 2) as [SimUser, SimUser]))
   network.run(15)
   expect(message.attempts).toBe(0)
   network.addHop('middle')
@@ -157,7 +157,7 @@ it('spreads users over all hops, even if the hops of a new network joined one by
   network.warmUp()
 
   for (const end of ['entry', 'delivery'] as const) {
-    expect(new Set(usersOf(network).map(({ machine }) => machine.hopAt(end))).size).toBe(3)
+    expect(new Set(getUsers(network).map(({ machine }) => machine.hopAt(end))).size).toBe(3)
   }
 })
 

@@ -22,7 +22,7 @@ const open = (userId: string, device?: string, options?: TabOptions) =>
   team.device(userId, device).open(options)
 const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
 const identify = (tab: Tab, peer: Tab) =>
-  tab.run((waypost) => team.sdk.usersOf(waypost).userIdOf(peer.waypost.id))
+  tab.run((waypost) => team.sdk.getUsers(waypost).userIdOf(peer.waypost.id))
 const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 
@@ -129,7 +129,7 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   expect(await old.closeCode()).toBe('identity-replaced')
 
   const phone = await open('ada', 'phone', { version: 2 })
-  const enrolment = await phone.run((waypost) => team.sdk.usersOf(waypost).enrolment())
+  const enrolment = await phone.run((waypost) => team.sdk.getUsers(waypost).enrolment())
   expect(enrolment).toMatchObject({ previousIds: [previousId], note })
 
   expect(await errorCode(open('ada', 'tablet', { ...REPLACE, version: 1 }))).toBe(

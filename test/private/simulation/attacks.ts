@@ -93,10 +93,10 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   }
 }
 
-const usersOf = (network: SimNetwork) =>
+const getUsers = (network: SimNetwork) =>
   [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
 const usersAt = (network: SimNetwork, { id }: SimHop) =>
-  usersOf(network).filter(({ machine }) => machine.hopAt('entry') === id)
+  getUsers(network).filter(({ machine }) => machine.hopAt('entry') === id)
 const endsOf = ({ machine }: SimUser) => `${machine.hopAt('entry')} ${machine.hopAt('delivery')}`
 
 /**
@@ -108,7 +108,7 @@ function shareRepeated(layer: Layer): number {
   dropCells(network.living(layer)[0] as SimHop)
   network.run(250)
 
-  const users = usersOf(network)
+  const users = getUsers(network)
   const messages = users.map((from, at) =>
     network.send(from, users[(at + 1) % users.length] as SimUser),
   )
@@ -220,11 +220,11 @@ export const ATTACKS = {
    */
   drivingAway() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
-    const before = usersOf(network).map(endsOf)
+    const before = getUsers(network).map(endsOf)
     dropCells(network.living('middle')[0] as SimHop)
     network.run(200)
 
-    return usersOf(network).some((user, at) => endsOf(user) !== before[at])
+    return getUsers(network).some((user, at) => endsOf(user) !== before[at])
   },
 
   /**
@@ -233,7 +233,7 @@ export const ATTACKS = {
    */
   drivingAwayByFlood() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
-    const [victim, ...others] = usersOf(network)
+    const [victim, ...others] = getUsers(network)
     const before = endsOf(victim)
     network.run(100, () => {
       if (network.tick % 4 === 0) {
@@ -265,7 +265,7 @@ export const ATTACKS = {
     }
 
     for (const from of usersAt(network, liar)) {
-      network.send(from, usersOf(network)[0])
+      network.send(from, getUsers(network)[0])
     }
 
     network.run(10)
@@ -278,7 +278,7 @@ export const ATTACKS = {
    */
   countingDestinations() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
-    const [from, to] = usersOf(network)
+    const [from, to] = getUsers(network)
     let surplus = 0
     network.onCell = (sender, _, __, cell) => {
       if (sender === from.id) {
@@ -311,7 +311,7 @@ export const ATTACKS = {
   operatorsHops() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const careful = network.addUser([HONEST])
-    const message = network.send(careful, usersOf(network)[0])
+    const message = network.send(careful, getUsers(network)[0])
     network.run(40)
 
     return message.attempts > 0
@@ -323,7 +323,7 @@ export const ATTACKS = {
    */
   markedKeys() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
-    const message = network.send(network.addUser([], Uint8Array.of(2)), usersOf(network)[0])
+    const message = network.send(network.addUser([], Uint8Array.of(2)), getUsers(network)[0])
     network.run(30)
 
     return message.attempts > 0
@@ -362,7 +362,7 @@ export const ATTACKS = {
    */
   walkingThroughEntries() {
     const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
-    const [{ machine }] = usersOf(network)
+    const [{ machine }] = getUsers(network)
     const hostile = network.hops.get(machine.hopAt('delivery') as PeerId) as SimHop
     const passed = new Map<unknown, number>()
     hostile.tamper = (frame) => {
@@ -386,7 +386,7 @@ export const ATTACKS = {
   smallCrowd() {
     const network = new SimNetwork({ seed: 1, users: 15 })
     network.run(30)
-    const messages = usersOf(network).map((from) => network.send(from, usersOf(network)[0]))
+    const messages = getUsers(network).map((from) => network.send(from, getUsers(network)[0]))
     network.run(40)
 
     return messages.some(({ attempts }) => attempts > 0)

@@ -38,12 +38,12 @@ async function stealPhone(vars: Record<string, unknown> = {}) {
   ignoresRenewals = false
   const stolenToken = () => (ignoresRenewals ? new Promise<never>(() => {}) : token)
   thief = await team.device('ada', 'phone').open({ token: stolenToken, relayOnly: false })
-  team.sdk.usersOf(thief.waypost).closeIfFatal = () => {}
+  team.sdk.getUsers(thief.waypost).closeIfFatal = () => {}
 }
 beforeEach(() => stealPhone())
 
 async function removePhone() {
-  const id = await thief.run((waypost) => team.sdk.usersOf(waypost).deviceId())
+  const id = await thief.run((waypost) => team.sdk.getUsers(waypost).deviceId())
   await laptop.run((waypost) => team.sdk.removeDevice(waypost, id))
 }
 

@@ -231,7 +231,7 @@ export class CrowdedRoom {
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
 
     const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
-    const { rooms } = this.#product.clientOf(member.waypost) as WaypostClient
+    const { rooms } = this.#product.getClient(member.waypost) as WaypostClient
     const active = rooms.get(room.name)
     member.room = room
     member.slot = addressSlot(active?.connection.machine.address ?? 0)

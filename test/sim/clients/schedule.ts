@@ -30,7 +30,7 @@ import { Edge, type EdgeCode } from './workerd.ts'
 
 export interface Product extends EdgeCode {
   readonly connect: typeof connect
-  clientOf(waypost: object): object
+  getClient(waypost: object): object
 }
 
 export interface Outcome {
@@ -575,7 +575,7 @@ export class Schedule implements Stage {
 
     const peers = memberships.flatMap(({ isOpen, room }) => (isOpen && room ? room.peers : []))
     const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
-    const { links } = this.#product.clientOf(waypost) as WaypostClient
+    const { links } = this.#product.getClient(waypost) as WaypostClient
     const all = [...links.all.values()]
     const members = all.filter(({ isRoomMember }) => isRoomMember)
     const unused = all.filter((link) => !link.isKnown && !links.isHeld(link))
@@ -601,7 +601,7 @@ export class Schedule implements Stage {
       return []
     }
 
-    return stillHeld(this.#product.clientOf(waypost), resources, page.name)
+    return stillHeld(this.#product.getClient(waypost), resources, page.name)
   }
 
   async #closeAll(): Promise<void> {

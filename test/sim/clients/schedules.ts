@@ -24,7 +24,7 @@ export const CORE_ENTRY = `
   import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
   import { roomRoutes } from './workers/core/routes/rooms.ts'
   export { connect } from './test/support/connect.ts'
-  export { clientOf } from './client/core/client.ts'
+  export { getClient } from './client/core/client.ts'
   import { checkRoute } from './workers/core/edge.ts'
   import { settings } from './workers/core/settings/settings.ts'
   import { bareWorker } from './test/sim/clients/bare-worker.ts'

@@ -58,7 +58,7 @@ const ENTRY = `
   export { runReplacement } from './client/users/api.ts'
   export { getFeatureHost } from './client/core/index.ts'
   export { getEdges } from './client/core/internals.ts'
-  export { usersOf } from './client/users/index.ts'
+  export { getUsers } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
   export { syncClosedDocuments } from './client/documents/closed-documents.ts'
   export * from './client/documents/document-access.ts'
@@ -78,7 +78,7 @@ interface Internals {
   readonly Y: typeof Y
   readonly getFeatureHost: typeof getFeatureHost
   readonly getEdges: typeof getEdges
-  readonly usersOf: typeof getUsers
+  readonly getUsers: typeof getUsers
   readonly moveDocuments: typeof moveDocuments
   readonly runReplacement: typeof runReplacement
   readonly OpenDocuments: typeof OpenDocuments
