@@ -49,7 +49,8 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
     notDirect: 'no-webrtc' as const,
     iceServers: undefined,
     traceparent: undefined,
-    // The edge ignores the token of a local request. Having one makes the client enrol first.
+    // The edge ignores the token of a request from its own Durable Objects. We pass a dummy,
+    // because only a client with tokens registers its identity with the edge before it starts.
     tokens: new Tokens(() => 'local'),
   }
 

@@ -77,7 +77,8 @@ export async function connectWithLogin(
     await markOutdated({ name, directory, unlessId: isReplacing ? undefined : firstGrant?.id })
   }
 
-  // The token is for the second client that a replacement connects.
+  // This client gets its tokens from `session`. Replacing the identity connects a second client
+  // with the same options but without the session, and that one uses this function.
   const token = async () => {
     const grant = await session.request({ action: 'connect' })
     return grant.token
@@ -105,8 +106,9 @@ export async function connectWithLogin(
 }
 
 /**
- * Called if the page passes its own `secret`. A server that also issues secrets would enrol users
- * before their first login with keys that their pages never get.
+ * Called if the page passes its own `secret`, in which case the server must not issue secrets too.
+ * Such a server can register a user before their first login, with keys that it derives from its
+ * own secret. The page would derive different keys, which the edge would then refuse.
  */
 function checkServerHasNoSecret({ issuesSecrets }: LoginGrant): void {
   if (issuesSecrets) {
@@ -200,7 +202,8 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
   client.api.on('close', (error) => {
     stopWatching()
 
-    // After a replacement, the device's other tabs may have connected again already.
+    // Forget the user if their login has ended. If their identity was only replaced, they are still
+    // logged in, and other tabs may already have connected again and stored them as the last user.
     if (error?.code === 'signed-out' && error.reason !== 'identity-replaced') {
       lastUser.forget(session.userId)
     }

@@ -152,7 +152,9 @@ export function useWaypost(
       }
     }
 
-    // The user must agree even on a removed device, because only an edge has reported the removal.
+    // Without an open client, we cannot check for unsent work, so the caller has to confirm with
+    // `discardUnsent`. That holds even if the edge has reported this device as removed, because an
+    // edge's word alone must not delete the user's data.
     if (signOutOptions?.discardUnsent) {
       return identities.forget(name)
     }

@@ -18,7 +18,7 @@ const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
 const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
-/** What the first script hands over. */
+/** What connect.ts has prepared while this module was downloading. */
 export interface Handover {
   readonly parts: FirstParts
   readonly urls: readonly URL[]
@@ -74,8 +74,9 @@ export function createClient(parts: ClientParts, features: LoadedFeatures): Wayp
 }
 
 /**
- * Once a socket is open, starts the reports, and downloads what the client needs to recover from an
- * outage. By the time of an outage, the site may be unreachable too.
+ * Once a socket is open, starts the client's periodic reports to the edge. It also downloads the
+ * code that the client needs to recover from an outage, because the site may be unreachable by
+ * then.
  */
 function startBackgroundWork(client: WaypostClient): void {
   const { edges, failures } = client.parts

@@ -1,5 +1,6 @@
 // The parts that `connect()` opens before it can create a client: the cipher suite, the identity
-// and the edges.
+// and the edges. The identity is the key pair behind the client's peer id. It is *persistent* if it
+// is stored on the device, and *ephemeral* if it lasts only as long as the client.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
@@ -40,8 +41,8 @@ export interface ClientOptions {
 
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
   /**
-   * An ephemeral identity gets its storage with its first feature, which keeps that code out of a
-   * page's first script.
+   * Undefined for an ephemeral identity until a feature is opened. Creating the storage that late
+   * keeps its code out of the first script that a page loads.
    */
   storage?: OpenIdentity['storage']
   readonly suite: Suite

@@ -1,7 +1,9 @@
 // The client behind the object that `connect()` returns. It owns the rooms, the links to peers and
 // the channels outside rooms, and routes each incoming message to a room, a channel or a feature.
 //
-// Applications see only `api`. Features reach the client through their host (host/feature-host.ts).
+// Applications see only `api`. *Features* are the optional parts, such as mail and documents, and
+// reach the client through host/feature-host.ts. A joined room is two objects: an `ActiveRoom` for
+// its connection, and a `RoomView` for what the application sees of it.
 //
 // A *link* is the connection to one *endpoint* of a peer, such as a browser tab. It is *visible*
 // once the application shares a room with that endpoint. Until then, only features use it.
@@ -216,7 +218,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
   /** Checks that a member's key belongs to the user that the edge has named for it. */
   checkUser(room: RoomConnection, member: KnownMember): void {
-    // With an `authorize` hook, an edge names users even to a client that has no token.
+    // `connect()` loads the checks of users only if this client may have a user itself. An edge
+    // with an `authorize` hook can name users to any client, so we also load them on demand here.
     if (member.access?.userId !== undefined) {
       this.#openUsers().catch(this.parts.failures.reporter('loading the checks of users'))
     }
@@ -250,11 +253,13 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
     const existingView = this.views.get(name)
     if (existingView === undefined) {
-      // A feature may be in the room as a guest, who has neither credentials nor the password.
+      // A feature may already be in this room as a *guest*, without the credentials or the password
+      // that the application's join needs. We leave that room, and join afresh below.
       void this.rooms.get(name)?.leave()
     }
 
-    // The first script may have begun this join already, but never with a password.
+    // `connect().join()` may have begun an *early join* of this room while the core was loading. We
+    // take it over, unless this call has a password, because an early join never has one.
     const { suite, identity, earlyJoins } = this.parts
     const earlyJoin = earlyJoins?.take(name)
     if (password !== undefined) {
@@ -300,7 +305,9 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     const room = new ActiveRoom(name, this, options)
     this.rooms.set(name, room)
 
-    // A connection attempt for a room that we have just left may still reach the edge.
+    // If we have recently left a room, a delayed connection attempt for it may still reach the
+    // edge, which would then close the new socket as superseded. Tell the connection to expect
+    // that.
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS) {
       room.connection.dispatch({ kind: 'preceded' })
     }
@@ -321,7 +328,7 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
 
   #forgetRoom(room: ActiveRoom): void {
     if (this.rooms.get(room.name) !== room) {
-      // The room is not shared, or has been joined again in the meantime.
+      // This instance was never listed under its name, or a later join has taken its place.
       return
     }
 
@@ -444,7 +451,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
       return this.dropped('malformed')
     }
 
-    // While we leave a room, its members may still need the key of our last messages.
+    // We search `allRooms`, which includes the rooms that we are leaving, because their members may
+    // still need the key for our last messages.
     const newest = [...this.allRooms].findLast((active) => active.view && active.name === room)
     const view = newest?.view
     if (view === undefined) {
@@ -565,7 +573,8 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
    * Rejects only if the client has closed.
    */
   readonly #openStreams = lazy(async () => {
-    // Dropping a message because the download has failed would corrupt every stream on its link.
+    // A stream's message may be waiting for this code, and dropping it would corrupt every stream
+    // on its link. So we retry the download for as long as the client is open.
     const code = await loadStreams({ retryWhile: () => !this.#isClosed }).catch(() => undefined)
     if (code === undefined || this.#isClosed) {
       throw new WaypostError('closed', 'this Waypost is closed')
@@ -680,8 +689,9 @@ export class WaypostClient implements ChannelOwner, ActiveRoomOwner, LinksListen
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
 
-    // If an enrolled identity conflicts, another user has signed in, who must not inherit its data
-    // by replacing it.
+    // Passing `identity-conflict` to `release` marks the stored identity as outdated, so that the
+    // next `connect()` replaces it and keeps its data. If the identity already belongs to a user,
+    // however, the conflict means that someone else has signed in, who must not inherit that data.
     const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
     await this.parts.release(isOtherUser ? undefined : error)
 

@@ -44,7 +44,9 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   blockedPeersChanged?(): void
   /** Throws if nothing may be sent to this recipient, because its user's key has changed. */
   checkKey?(to: To | undefined): void
-  /** Returns the user for whom this key is pinned, without asking the edge. */
+  /**
+   * Returns the user for whom this device has stored (pinned) this key, without asking the edge.
+   */
   userOfKey?(id: string): string | undefined
   /**
    * Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that

@@ -5,9 +5,10 @@
 // Both sides may change their streams at any time. If two offers collide, the polite side rolls
 // back its own (W3C WebRTC, "perfect negotiation").
 //
-// A call can end on one side only, because a peer that has lost the edge leaves the room without
-// knowing it. The old connection cannot negotiate with a new one, so each side numbers its calls,
-// and starts again when it sees that the other has.
+// A call can end on one side while the other still has it, because a peer that has lost the edge is
+// removed from the room without knowing it. Its old RTCPeerConnection cannot negotiate with our new
+// one. So each side numbers its calls, and puts the number into its *signals*, the messages that
+// negotiate a call. When the other side's number grows, calls.ts replaces this call too.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -136,7 +137,9 @@ export class Call {
     }
 
     connection.onconnectionstatechange = () => {
-      // A late answer gets another ten seconds, and then the reason that applies to it.
+      // If we have reported `no-answer`, this change of state means that an answer has arrived
+      // after all. Restart the timeout, so that a call that still cannot connect gets a fresh
+      // diagnosis.
       if (this.#blockage.current?.reason === 'no-answer') {
         this.#blockage.clear()
       }
@@ -253,6 +256,8 @@ export class Call {
 
   #sendSignal(content: Omit<Signal, 'from' | 'to'>): void {
     const signal: Signal = { ...content, from: this.#number, to: this.#theirNumber }
+
+    // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
     const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
 
     // A lost signal needs no handling here, because `linkReturned` repeats a pending offer.
@@ -321,6 +326,8 @@ export class Call {
     // Answering would roll back our own offer. If that was our first, see `#replaceConnection`.
     const mustReplace = isCollision && connection.remoteDescription === null
     const answering = mustReplace ? this.#replaceConnection(connection) : connection
+
+    // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
     const sdp = withCurrentRole(description.sdp ?? '', answering)
     await answering.setRemoteDescription({ type: 'offer', sdp })
     await answering.setLocalDescription()
@@ -405,8 +412,9 @@ export class Call {
   }
 
   /**
-   * Both sides notice a broken path at once, so their offers would collide. After the rollback,
-   * Chromium can keep decoding video without passing it to the track. So only one side offers.
+   * Restarts ICE with fresh TURN credentials. Both sides notice a broken path at the same time, so
+   * their offers would collide, and after the resulting rollback Chromium can keep decoding video
+   * without passing it to the track. So the polite side does not offer, and asks the other side to.
    */
   async #restartIce(connection: RTCPeerConnection): Promise<void> {
     connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
@@ -432,7 +440,10 @@ export class Call {
 
   // ---- reporting blockages ----------------------------------------------------------------------
 
-  /** The connection outlives the last stream, but without one there is nothing to be blocked. */
+  /**
+   * Starts or clears the timeout after which the call is reported as blocked. The connection stays
+   * open after the last stream has been removed, but a call without streams is never reported.
+   */
   #watchBlockage(): void {
     const hasStreams = this.#ourStreams.length + this.#theirStreams.length > 0
     if (this.#isClosed || !hasStreams || this.#connection?.connectionState === 'connected') {

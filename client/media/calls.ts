@@ -1,6 +1,9 @@
 // Decides which endpoints (the tabs or processes of peers) receive which media streams. There is
-// one call for each pair of endpoints that share a stream. *Signals* are the messages that
-// negotiate it.
+// one `Call` (call.ts) for each endpoint that we send to or receive from. *Signals* are the
+// messages that negotiate a call.
+//
+// `share` registers a stream from `room.addMedia()`, and `receive` routes a signal to its call.
+// Whenever streams, tracks or members change, `membersChanged` brings all calls up to date.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
@@ -135,15 +138,19 @@ export class Calls {
 
     this.#restartBuckets.set(from.id, allowance.paidUntilMs)
 
+    // End the old call, let `membersChanged` add our streams to a new one, and pass it the signal.
     this.#end(from.connectionId, call)
     this.membersChanged()
     this.receive(from, bytes)
   }
 
   /**
-   * An answer reveals our addresses, so only a member with the right `send` can start a call. The
-   * peer id must match too, because a link proves only that id. A stranger can claim a member's
-   * connection id before the member arrives, and leave signals for its call.
+   * Returns true if we accept signals from this endpoint. Our answer would reveal our IP addresses,
+   * so only a member with the right `send` may start a call. Any member may answer one of ours.
+   *
+   * We compare the peer id too, because that is the only id that a link proves. A stranger could
+   * otherwise claim a member's connection id before the member arrives, and leave signals that we
+   * would later apply to that member's call.
    */
   #mayCall({ id, connectionId }: Endpoint): boolean {
     const hasCall = this.#calls.has(connectionId)

@@ -1,4 +1,5 @@
-// Downloads an attachment while a component is mounted, and owns its object URL.
+// Downloads an *attachment*, a file that is stored on the edge, while a component is mounted. The
+// hook creates an object URL for the file, and revokes it afterwards.
 
 import { useCallback, useEffect, useState } from 'react'
 import { type Attachment, attachments } from '../attachments.ts'
@@ -113,7 +114,11 @@ export function useAttachment(
   return [url, { progress, isWaitingForEdge, error: isWaitingForEdge ? undefined : error, retry }]
 }
 
-/** A hostile reference can hold values that cannot be printed, and must not break the render. */
+/**
+ * Returns a string that changes when the attachment does. The attachment may come from a malicious
+ * peer, so we skip values such as a bigint, on which `JSON.stringify` would throw during the
+ * render.
+ */
 function toDependencyKey({ id, key, hash, size, type, document, room }: Attachment): string {
   const isPrintable = (field: unknown) => typeof field === 'string' || typeof field === 'number'
   return JSON.stringify([id, key, hash, size, type, document, room].filter(isPrintable))

@@ -20,7 +20,10 @@ export interface HandleKind<Parent, Name, Options, Opened, Details> {
   open(parent: Parent, name: Name, options: Options): Promise<Opened>
   /** Replaces `open` if the parent is a promise. Without it, the hook waits for that promise. */
   openEarly?(parent: Promise<Parent>, name: Name, options: Options): Promise<Opened>
-  /** True if the status has `opening`, the promise that `open` returned. This costs a render. */
+  /**
+   * If true, the hook's status includes `opening`, the promise that `open` has returned. This is
+   * optional because it costs an extra render.
+   */
   readonly showsOpening?: boolean
   readonly watch: Watch<Opened>
   /** Returns the fields of the hook's status. */
@@ -57,8 +60,8 @@ const IDENTIFYING_OPTIONS = [
   'relayOnly',
 ]
 /**
- * The options that are called long after opening. They always call the function from the latest
- * render.
+ * The options whose functions are called long after opening. They are wrapped, so that each call
+ * goes to the function from the latest render.
  */
 const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
 
@@ -163,8 +166,8 @@ function useRequest<Parent, Name, Options>(
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
 
-  // Callbacks are updated per request, so that a client that is still closing never gets the next
-  // user's token.
+  // After each render, store the latest options on the current request only. An earlier request
+  // keeps its last callbacks, so a client that is still closing never gets the next user's token.
   useEffect(() => {
     request.options = options
   })
@@ -185,8 +188,8 @@ async function openWithRetries<Parent, Name, Options, Opened>(
   { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
   updateResult: (fields: object) => void,
 ): Promise<Opened> {
-  // This always waits, even if there is nothing to wait for. StrictMode unmounts a new component at
-  // once, and that first mount should open nothing.
+  // In StrictMode, React mounts a new component, unmounts it at once, and mounts it again. This
+  // `await` always yields, so the first mount has been aborted before it can open anything.
   const openWith = await prepareOpen(kind, parent)
 
   const open = () => {
@@ -237,8 +240,8 @@ function withLatestCallbacks(request: { readonly options: object | undefined }):
 const closingHandles = new Set<Promise<unknown>>()
 
 /**
- * Closes in a timer. If the next page of the app uses the same room, it opens its handle first, and
- * peers see no leave and join.
+ * Closes the handle in a later task rather than at once. If the next page of the app uses the same
+ * room, it then opens its handle first, and peers do not see us leave and join again.
  */
 function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   const close = async (opened: Pick<Handle, 'close'>) => {
@@ -254,8 +257,9 @@ function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
 }
 
 /**
- * A handle that is about to close can be in the way, for example with a room's former password. We
- * then wait for it, and open again.
+ * Opening can fail because an unmounted component's handle has not closed yet, for example if it is
+ * in the same room with another password. So if `open` fails while any handles are closing, we wait
+ * for them and try once more.
  */
 async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Opened> {
   try {

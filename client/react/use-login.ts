@@ -16,8 +16,9 @@ function mayReconnect(error: HookError | undefined): boolean {
 }
 
 /**
- * Connects again after a replacement or a change of user. The returned status hides that closing,
- * or the application would show its login page for a moment.
+ * A client closes when the user's identity is replaced, or when another user logs in. This hook
+ * then opens a new client. Meanwhile it reports `connecting` instead of the `signed-out` error, or
+ * the application would show its login page for a moment.
  */
 export function useReconnection(status: HandleStatus): HandleStatus {
   const { error, retry } = status

@@ -87,8 +87,9 @@ export function useSelected<Source, Value>(
     return { subscribe, version: 0, value: undefined as Value | undefined }
   }, [source, key])
 
-  // Select once per render and once per change. React would loop forever if a selector's result
-  // never compared equal to itself.
+  // React calls `snapshot` repeatedly, and re-renders until two results are identical. A selector
+  // may return something new each time, such as a class instance, which would loop forever. So we
+  // run it only once per render and once per change of the source.
   let selectedVersion = -1
   const snapshot = () => {
     if (source === undefined || selectedVersion === store.version) {

@@ -192,8 +192,9 @@ export function watchClock(onJump: () => void): () => void {
 }
 
 /**
- * Keeps `watchClock` from ever starting its timer. Durable Objects share this module, but one of
- * them may neither clear another's timer nor run its callbacks. They never sleep, either.
+ * Keeps `watchClock` from ever starting its timer. A client that runs in a Durable Object calls
+ * this. Several objects can share this module's variables, but the runtime does not let one of them
+ * clear another's timer or run its callbacks. They have no device that sleeps, so nothing is lost.
  */
 export function disableClockWatch(): void {
   // The timer starts only when the set is empty, which it now never is.
@@ -214,7 +215,8 @@ function checkClock(): void {
     return
   }
 
-  // Record this jump now, because a later jump in the other direction would hide it.
+  // `leaseClockMs` notices a jump only when it is called. We call it now, because a later jump in
+  // the other direction would cancel this one out.
   leaseClockMs()
 
   for (const onJump of [...clockWatchers]) {

@@ -56,7 +56,8 @@ export class Shared<Events extends HandleEvents> {
     this.state = state
     this.error = error
 
-    // The fields are read again for each handle, because a listener may have changed them.
+    // A `state` listener of one handle may change the state again. We read the fields afresh for
+    // each handle, so that the remaining handles do not get the outdated state.
     for (const handle of this.handles) {
       handle.setState(this.state, this.error)
     }
@@ -152,7 +153,8 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     return async (...args) => {
       this.signal.throwIfAborted()
 
-      // All names pass this check, because the method itself rejects unknown options.
+      // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
+      // passed as the known ones, because it is the method's job to reject unknown options.
       const options = args[optionsIndex] as CallOptions | undefined
       checkOptions(name, options, Object.keys(options ?? {}))
 

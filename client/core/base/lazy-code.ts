@@ -4,7 +4,10 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 
-/** A caller that can report the failure waits for this many attempts, which take under a second. */
+/**
+ * How often a download is tried by default. The delays between these attempts add up to less than a
+ * second, after which the caller gets the error.
+ */
 const ATTEMPTS = 3
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
@@ -14,8 +17,8 @@ export const DOWNLOAD_TIMEOUT_MS = 60_000
 
 export interface LoadOptions {
   /**
-   * Repeats a failed download for as long as this returns true. It is for work that has no caller
-   * who could try again.
+   * Repeats a failed download for as long as this returns true. Use it for background work, where
+   * there is no caller who could get the error and try again.
    */
   readonly retryWhile?: () => boolean
 }

@@ -73,8 +73,9 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
 }
 
 /**
- * The abort reasons of requests that have ended. A listener that fails with one has merely obeyed
- * its signal.
+ * When a request is cancelled, we abort the signal that its listener got, and add the reason to
+ * this set. A listener that then throws that reason, for example from `fetch`, has no bug, so
+ * `report` ignores it.
  */
 export const cancellations = new WeakSet<object>()
 

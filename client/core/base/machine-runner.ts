@@ -1,5 +1,7 @@
-// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects,
-// and wakes it at the time that it requests.
+// Runs a state machine in a page or a process. The machines in protocol/ do no I/O. They take an
+// input, and return *effects*, which describe what should be done. The runner feeds a machine its
+// inputs one at a time, passes each effect to a callback, and wakes the machine at the time that it
+// requests in `wakeAtMs`.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import { type Alarm, REAL_TIME, type Time } from './clock.ts'
@@ -64,8 +66,9 @@ export class MachineRunner<Input, Effect> {
   }
 
   /**
-   * An existing alarm that would fire earlier than needed is left in place. Otherwise every frame
-   * would cancel one timer and set another.
+   * Makes sure that an alarm fires no later than the machine's `wakeAtMs`. Many machines postpone
+   * that time with every input, and replacing the timer each time would be wasteful. So an alarm
+   * that is too early stays in place, and `#wake` sets another when it fires.
    */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs

@@ -30,8 +30,8 @@ export function checkOptions(
 
   const { timeoutMs, signal, to } = options as CallOptions & { readonly to?: unknown }
 
-  // If an application looks up a peer and gets undefined, its message must not go to everyone
-  // instead.
+  // Leaving `to` out sends to everyone. An explicit `to: undefined` usually means that the
+  // application's search for a peer has failed, and that message must not be broadcast.
   if ('to' in options && (to === undefined || to === null)) {
     throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
   }

@@ -1,7 +1,7 @@
-// A *link* is our connection to one endpoint of a peer, such as a browser tab. A *path* is one way
-// in which the link's bytes can travel: relayed through a room on the edge, or directly. A link
-// uses both kinds through the same interface. What it sends are *records*, which are encrypted
-// packets.
+// The interface through which a link sends its bytes. A link is our connection to one endpoint of a
+// peer, such as a browser tab. A *path* is one route for that link: either relayed through a room
+// on the edge, or direct. Both kinds implement `Path`. What travels on a path are *records*, which
+// are encrypted packets.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -54,8 +54,9 @@ export function bothEnds<End>(
 }
 
 /**
- * Each channel of a direct path has a lane, with its own keys and record numbers. A relay path has
- * a single unordered lane, because rooms may drop frames.
+ * A direct path has three channels. Each is mapped to a *lane*, which is a sequence of records with
+ * its own keys and record numbers. A relay path has a single lane for all three, and that lane is
+ * unordered, because the edge may drop what it relays.
  */
 const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },

@@ -34,8 +34,9 @@ export function subtleFor(what: string): Subtle {
 }
 
 /**
- * The error for a handle whose lock was taken away. Another tab may have changed its stored state
- * since.
+ * Some handles hold a lock that keeps other tabs away from their stored state. A browser may
+ * release that lock while the page is suspended. The handle then closes with this error, because
+ * another tab may have changed the state since.
  */
 export function lockLostError(): WaypostError {
   const problem =

@@ -25,7 +25,7 @@ export interface Endpoint {
   readonly access?: MemberAccess | undefined
 }
 
-/** True for the application's server, which rooms list apart from people. */
+/** True for the application's server, which a room lists in `servers` rather than in `peers`. */
 export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean {
   return user?.userId === SERVER_USER_ID
 }
@@ -71,7 +71,7 @@ export function belongsTo(endpoint: Endpoint, to: To): boolean {
   return id === undefined ? endpoint.access?.userId === userId : endpoint.id === id
 }
 
-/** How messages travel on a link. Other routes need a message router (see extensions.ts). */
+/** How messages travel on a link: directly, or through the relay. A mailbox is not a link. */
 export type LinkVia = Exclude<Via, 'mailbox'>
 
 /**

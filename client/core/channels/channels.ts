@@ -2,8 +2,9 @@
 // incoming ones to their channel, and limits how much memory peers can claim across all channels.
 // named-channel.ts delivers messages to listeners, and requests.ts matches replies to requests.
 //
-// The *owner* is that room or client, and carries the encoded messages. Each received message comes
-// with a `Handling`, through which we acknowledge or refuse it.
+// The *owner* is that room or client. It transmits the messages that are encoded here, and calls
+// `receive` with incoming ones. Each of those comes with a `Handling`, through which we acknowledge
+// or refuse it. An *endpoint* is one running client of a peer, such as a browser tab.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -248,8 +249,9 @@ export class Channels<From extends Contact> {
   close(error: WaypostError): void {
     this.#requests.close(error)
 
-    // Release the flow control window, because other rooms use the same links and must not wait for
-    // this room's listeners.
+    // Messages whose listeners are still running occupy the flow control window of their links.
+    // Other rooms share those links, so we release the messages now instead of waiting for the
+    // listeners of a room that has closed.
     const belongsToRoom = this.#owner.room !== ''
     if (belongsToRoom) {
       for (const handling of this.#busy) {
@@ -273,8 +275,8 @@ export class Channels<From extends Contact> {
 
   /**
    * Sends to one recipient, or to everyone in the room. The returned promise also has the message's
-   * `id`, so that the caller knows it at once. Invalid options, even null, must reject that promise
-   * instead of throwing.
+   * `id` as a property, which is why this method is not `async`. Invalid options, even null, must
+   * still reject that promise instead of throwing, so they are checked in the inner function.
    */
   #sendOne(channel: string, message: unknown, options: AddressedOptions<To> = {}) {
     const isReliable = options?.reliable !== false
@@ -363,7 +365,7 @@ export class Channels<From extends Contact> {
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
 
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  // A room adds its position in the order of messages to each reliable one.
+  // A room adds a sequence position to each reliable message, so we leave space for that.
   const reliableMax = LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
   const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
   if (length > max) {

@@ -49,11 +49,13 @@ export async function sendCompressed(
   const { timeoutMs, signal, reliable } = options
   const deadlineMs = nowMs() + (timeoutMs ?? DEFAULT_TIMEOUT_MS)
 
-  // Unreliable messages have no order to keep, so each gets a queue of its own.
+  // Reliable messages share their channel's queue, which keeps them in order. Unreliable ones need
+  // no order, so each uses a new object as its key and gets a queue of its own.
   const queueKey = reliable === false ? {} : channel
   const queue = getQueue(queueKey)
 
-  // If the owner closes, its `send` rejects.
+  // `within` requires a signal that reports closing. We need none, because `owner.send` rejects by
+  // itself once the room or the client has closed.
   const neverAborted = new AbortController().signal
   const limits = { timeoutMs, signal, closed: neverAborted }
 
@@ -65,8 +67,8 @@ export async function sendCompressed(
 
       const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
 
-      // The promise is wrapped, so that the next message does not wait for this one to be
-      // delivered.
+      // The queue waits for a promise that its task returns. We wrap this one in an object, so that
+      // the next message does not have to wait until this one has been delivered.
       return { sending: owner.send(compressed, { ...options, timeoutMs: remainingMs }, ...rest) }
     })
   }).then(({ sending }) => sending)
@@ -106,8 +108,8 @@ export async function validateCompressed<Result>(
       queue.bytes -= cost
     })
 
-    // While the message waits for a listener, it counts against the buffer limits with its full
-    // size.
+    // From now on, the message occupies memory in its decompressed form. Update its size, which is
+    // what counts against the buffer limits if it has to wait for a listener.
     Object.assign(message, { size: Math.max(message.size, plain.length) })
     return decodeCbor(plain)
   })

@@ -32,7 +32,8 @@ export interface ChannelOwner {
   /** True if a peer is not notified when we stop waiting for its reply. */
   readonly cancelsSilently?: boolean
   /**
-   * Only rooms have this, because the client's own channels carry mail, which must not be traced.
+   * Records messages for tracing. Only rooms have one, because the client's own channels carry
+   * mail, which must not be traced.
    */
   readonly tracer?: Tracer | undefined
   /**
@@ -56,7 +57,10 @@ export interface ChannelOwner {
    * has no endpoint.
    */
   endpointOf(to: To): Endpoint
-  /** Returns our own endpoint if `to` names this very tab. It takes requests, but no streams. */
+  /**
+   * Returns our own endpoint if `to` names this very tab. A tab can send requests to itself, but
+   * cannot open streams to itself.
+   */
   findOwnEndpoint?(to: To): Endpoint | undefined
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
@@ -87,14 +91,20 @@ export type ReceivedMessage<Body extends MessageBody = MessageBody> = Body &
   MessageHeader &
   Transport
 
-/** An incoming message, stream or call that can only be processed once its sender is a member. */
+/**
+ * An incoming message, stream or call for a room. It can arrive before the edge has announced its
+ * sender as a member, so the room may hold it, and later calls either `proceed` or `refuse`.
+ */
 export interface Arrival {
   readonly from: Endpoint
   /** The size that it counts against the room's limit while it waits. */
   readonly bytes: number
   /** True if the sender's `join` event must be emitted before this item is processed. */
   readonly followsJoin: boolean
-  /** True if it came through the edge, which vouches that its sender was a member then. */
+  /**
+   * True if it came through the room on the edge. The edge accepts that only from members, so the
+   * sender was one at the time, even if it has left since.
+   */
   readonly isFrame?: boolean
   /** Called once the sender is a member, unless `refuse` is called instead. */
   proceed(sender: { readonly endpoint: Endpoint; readonly peer: Peer<object> }): void

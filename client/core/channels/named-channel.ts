@@ -1,8 +1,13 @@
 // The receiving side of one channel. It validates each message against the channel's schema, and
 // passes it to the listeners in order of arrival. Until there is a listener, messages are buffered.
 //
-// A link limits how many bytes may be unfinished at the receiver. A message occupies this *flow
-// control window* until we call `handling.finish()`, so slow listeners slow the sender down.
+// A link limits how many bytes the receiver may be processing at once. A message occupies this
+// *flow control window* until we call `finish()` on its `handling`, the object through which we
+// acknowledge or refuse it. Slow listeners therefore slow the sender down.
+//
+// `receive` adds a message to `#waiting` and starts `#validate`. `#deliverMessages` then passes
+// validated messages from the front of that queue to the listeners. If there is no listener,
+// `#buffer` takes them out of the window and charges them to a memory limit instead.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
@@ -93,7 +98,10 @@ export class NamedChannel<From> {
    * Waiting messages that have passed validation and still occupy their link's flow control window.
    */
   readonly #inWindow = new Set<WaitingMessage<From>>()
-  /** Guards `#deliverMessages`, which validation and listeners can call again. */
+  /**
+   * True while `#deliverMessages` runs. Validation and listeners can cause nested calls of it,
+   * which must do nothing.
+   */
   #isDelivering = false
 
   constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
@@ -104,8 +112,9 @@ export class NamedChannel<From> {
         const remove = this.listeners.add(event, listener)
         port.onListen(event)
 
-        // The site may be unreachable by the time a transfer begins. If this download fails, the
-        // transfer repeats it.
+        // The code for streams is loaded on demand. We fetch it now, because the site may be
+        // unreachable by the time a transfer begins. If this download fails, the transfer repeats
+        // it.
         if (event === 'stream' || event === 'file') {
           loadStreams().catch(() => {})
         }
@@ -123,8 +132,9 @@ export class NamedChannel<From> {
   }
 
   /**
-   * A message is validated once for all handles, so they must agree on the schema. A handle may
-   * replace its own, because React components make a new one in each render.
+   * Sets the schema on behalf of one handle of the room. Each message is validated only once, so
+   * this throws if another open handle has asked for a different schema. A handle may replace its
+   * own schema, because React components create a new one in each render.
    */
   setSchema(name: string, schema: Schema<unknown>, handle: ChannelHandle | undefined): void {
     const isUsedByOthers = [...this.#schemaUsers].some((other) => other !== handle)
@@ -150,11 +160,13 @@ export class NamedChannel<From> {
     }
 
     const on: typeof this.api.on = (event, listener) => {
-      // The listener is copied with `bind`, because another handle may add the same function.
+      // Two handles may add the same function, which the set of listeners would store only once.
+      // Each adds a copy made with `bind`, so that closing one handle leaves the other's listener.
       const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
       return handle.own(this.api.on(event, copy))
     }
 
+    // The position of each method's `options` argument, through which `guard` passes a signal.
     const optionsIndexes = { send: 1, request: 1, open: 0, sendFile: 1 }
     const view = handle.guard({ ...this.api, on }, optionsIndexes)
     this.#views.set(handle, view)
@@ -168,13 +180,15 @@ export class NamedChannel<From> {
     const waiting = { message, schema: NOT_VALIDATED }
     this.#waiting.add(waiting)
 
-    // Let the transport take the message back while there is no listener for it.
+    // The message will have to wait for a listener. We give its transport a callback with which it
+    // can withdraw the message in the meantime.
     if (!this.listeners.has('message')) {
       message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
     }
 
-    // A transport that stores messages limits only their compressed size, so they stay compressed
-    // until a listener can take them.
+    // Stored messages, such as mail, count only against their transport's limits, which measure the
+    // compressed size. We therefore do not decompress one here. `#deliverMessages` validates it
+    // once there is a listener.
     if (message.handling.isStored && message.isCompressed) {
       this.#deliverMessages()
     } else {
@@ -193,7 +207,8 @@ export class NamedChannel<From> {
 
       waiting.validation = validation
 
-      // A buffered message is being validated for the second time, and has already left the window.
+      // A message with a `cost` was buffered earlier, and is being validated again for a new
+      // schema. It has already left the flow control window, so it must not be added again.
       const isBuffered = waiting.cost !== undefined
       if (validation.issues !== undefined) {
         this.#reject(waiting, 'invalid')

@@ -19,7 +19,10 @@ import { cancellations, FAILED, report } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ChannelMessage, ChannelOwner, ReceivedMessage } from './messages.ts'
 
-/** A listener may throw to decline a request, but an uncaught error would end Node. */
+/**
+ * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
+ * request, so outside a page the error is only logged. An uncaught error would end a Node process.
+ */
 export function reportDeclined(error: unknown): typeof FAILED {
   const isOutsidePage = typeof document === 'undefined'
   return report(error, isOutsidePage)
@@ -40,8 +43,9 @@ interface PendingRequest {
 }
 
 /**
- * A cancellation does not wait for slow listeners, so it can overtake its request. We remember this
- * many of them. A request whose cancellation has been forgotten is answered as usual.
+ * A request can be held up behind slow listeners, but its cancellation is not, and so may arrive
+ * first. We remember this many such cancellations. If one has been forgotten by the time its
+ * request arrives, the request is answered as usual.
  */
 const EARLY_CANCELLATIONS_MAX = 1_000
 

@@ -51,8 +51,9 @@ export class Streams {
   readonly #owner: StreamsOwner
   readonly #links = new Map<PeerLink, LinkStreams>()
   /**
-   * The empty machines of ended links. An endpoint that was offline may still have its side of the
-   * link, so we need the old stream numbers to tell it which streams are lost.
+   * When a link ends, its streams fail, but we keep the state machine that numbered them. An
+   * endpoint that was merely offline may believe that these streams are still open. If it returns,
+   * we need the old stream numbers to tell it which streams are lost.
    */
   readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
@@ -107,6 +108,7 @@ export class Streams {
     const machine = this.#links.get(link)?.detach()
     this.#links.delete(link)
 
+    // A link is *visible* if the application, and not just a feature, uses it.
     if (machine !== undefined && link.isVisible) {
       this.#endedMachines.set(machineKey(link), machine)
     }
@@ -275,7 +277,10 @@ function machineKey({ id, connectionId }: PeerLink): string {
   return id + connectionId
 }
 
-/** Lets a transfer follow its endpoint, even after the link on which it began has ended. */
+/**
+ * Returns the object through which a file transfer watches the endpoint at its other end. A
+ * transfer outlives outages, so the object keeps working after `firstLink` has ended.
+ */
 function createRemote(firstLink: PeerLink, links: Links): Remote {
   // After a long absence, an endpoint returns with a new link.
   let latest = firstLink
@@ -285,7 +290,7 @@ function createRemote(firstLink: PeerLink, links: Links): Remote {
   }
 
   const probe = async () => {
-    // The endpoint is in none of our rooms.
+    // An endpoint that is in none of our rooms cannot be probed.
     if (!currentLink().isKnown) {
       return false
     }

@@ -1,4 +1,5 @@
-// The streams of channels. Loaded when the first stream or file is sent or received.
+// Opens the byte streams of channels, and reads the headers of incoming ones. Both `channel.open()`
+// and file transfers are built on this. It is loaded when the first stream or file is needed.
 //
 // A stream begins with a header that names its room and channel: two bytes of length, then CBOR.
 // The opener sends nothing else until the peer's client has accepted the stream. Acceptance
@@ -96,7 +97,8 @@ export function findRecipient(owner: TransferOwner, to: To): Endpoint {
   try {
     return owner.endpointOf(to)
   } catch (cause) {
-    // A room's own error says more precisely why nobody is there.
+    // A room's error already explains why the peer cannot be reached. The client's own channels
+    // (whose room is '') give advice that suits only messages, so we replace their error.
     const isVague = owner.room === '' && (cause as WaypostError).code === 'peer-unreachable'
     throw isVague ? notConnectedError({ cause }) : cause
   }

@@ -1,5 +1,6 @@
-// The doctor's checks of the edge: whether it responds and is healthy, whether our clocks agree,
-// and whether it lets us in.
+// The checks that the doctor, our diagnostic tool, runs against the edge: whether it responds and
+// is healthy, whether our clocks agree, and whether it lets us in. checks.ts runs them in order,
+// and each stores what it has learned in the shared `Examination` for the later ones.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
@@ -186,7 +187,8 @@ export async function checkToken(examination: Examination): Promise<Findings> {
   const credentials = hasToken ? `${pass}.${toBase64url(utf8(platform.token))}` : pass
   const reply = await request(platform, 'v1/turn', credentials)
 
-  // A failure of the TURN service comes after the access check, and has its own finding.
+  // The edge checks access before it contacts the TURN service. So an error from that service still
+  // shows that we were let in, and `checkTurn` reports it later.
   if ('body' in reply || reply.failure.code.startsWith('turn-')) {
     examination.credentials = credentials
     return ok('The edge is closed, and lets this user in.')

@@ -1,5 +1,5 @@
-// What the doctor's checks work with: the platform that they run on, and what the earlier checks
-// have found out.
+// The types that the checks of the doctor, our diagnostic tool (checks.ts), work with: the platform
+// that they run on, and the `Examination`, in which each check leaves its results for later ones.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'

@@ -1,5 +1,5 @@
-// The doctor's requests to an edge. Unlike a client's, they are never retried, because a failure is
-// exactly what the doctor wants to see.
+// The HTTP requests that the doctor, our diagnostic tool (checks.ts), sends to an edge. Unlike a
+// client's, they are never retried, because a failure is exactly what the doctor wants to see.
 
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'

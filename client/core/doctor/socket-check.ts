@@ -1,4 +1,5 @@
-// The doctor's check of WebSockets, and of the HTTP fallback if they are blocked.
+// A check of the doctor, our diagnostic tool (checks.ts). It tests whether WebSockets reach the
+// edge, and if they are blocked, whether the HTTP fallback does.
 
 import { milliseconds } from '../../../protocol/core/base/format.ts'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'

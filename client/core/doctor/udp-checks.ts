@@ -1,4 +1,5 @@
-// The doctor's checks of direct connections: UDP, the type of NAT, and TURN.
+// The checks that the doctor, our diagnostic tool (checks.ts), runs for direct connections: whether
+// UDP works, which type of NAT the device is behind, and whether TURN works.
 
 import { milliseconds } from '../../../protocol/core/base/format.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
@@ -29,7 +30,7 @@ const NAT_FINDINGS: Readonly<Record<NatType, Finding>> = {
   'udp-blocked': nat.warn('Cannot be checked without a response from a STUN server.'),
 }
 
-/** One round of STUN requests answers both questions. */
+/** Checks UDP and the NAT together, because one round of STUN requests reveals both. */
 export async function checkUdpAndNat(examination: Examination): Promise<Findings> {
   const { platform, bootstrap } = examination
   if (platform.udp === undefined) {

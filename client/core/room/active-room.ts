@@ -1,6 +1,8 @@
-// A room that this client is in. It checks each member's user, creates the link (our connection) to
-// each member, and passes the room's events on to the application's view (room-view.ts). A room
-// that only features have joined has no view, and is hidden from the application.
+// A room that this client is in, from the start of the join until its socket has closed. It owns
+// the room's connection (room-connection.ts). For each member that the connection reports, it
+// checks the member's user, creates a link, and then informs the application's *view*
+// (room-view.ts), which implements the public `Room`. A room that only features have joined has no
+// view, and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -223,8 +225,8 @@ export class ActiveRoom {
   }
 
   /**
-   * Blames the step that took the time: the other members, deriving the password's key, or the
-   * edge.
+   * Returns the error for a join that has timed out. It names the step that took the time: waiting
+   * for members to confirm the password, deriving a key from the password, or reaching the edge.
    */
   #timeoutError(timeoutMs: number): WaypostError {
     const { listener, problem, edge } = this.connection
@@ -232,7 +234,8 @@ export class ActiveRoom {
       return listener.delayError
     }
 
-    // This is also true if the key is still not ready.
+    // If deriving the key has used up more than half of the timeout, the edge is not to blame.
+    // While the key is not ready, `#passwordReadyAtMs` is Infinity, which makes this true as well.
     const hasEdgeHadLittleTime = nowMs() - this.#passwordReadyAtMs < timeoutMs / 2
     if (this.password && !problem && hasEdgeHadLittleTime) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
@@ -320,7 +323,8 @@ export class ActiveRoom {
   }
 
   /**
-   * A room counts as protected only if every member has a password, and one of them is connected.
+   * Called when we have joined without a password, to find out whether the room has one. It counts
+   * as protected only if every member has a password, and at least one of them is connected.
    * Otherwise a single member could lock an open room. The rooms of features have no password.
    */
   #needsPassword(): boolean {
@@ -333,7 +337,8 @@ export class ActiveRoom {
   }
 
   #interrupted(): void {
-    // Now that the socket is gone, this leaves instead of reconnecting.
+    // A newer instance of this room exists, so this one must not reconnect. `markReplaced` did not
+    // leave while the socket was working, but calling it again now does.
     if (this.#isReplaced) {
       this.markReplaced()
     }

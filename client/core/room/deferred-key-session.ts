@@ -1,7 +1,9 @@
 // Stands in for a room's `KeySession`, which *seals* (encrypts and signs) room-wide messages and
 // presence with the room's shared key, and *opens* those of others. That session can start only
 // when we have entered the room. Calls that come earlier are queued here, and keep their order.
-// Each call notes the time and the room's log at once, because both may have changed when it runs.
+//
+// The edge orders a room's events in a *log*, and begins a new log when it restarts. Both the log
+// and the time may have changed when a queued call finally runs, so each method reads them first.
 
 import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
@@ -36,8 +38,9 @@ export class DeferredKeySession {
   }
 
   /**
-   * Called when a member joins, loses or regains its socket, or has a new place after a restart. It
-   * becomes a holder of the key, so the application must be told about it.
+   * Called when a member joins, loses or regains its socket, or has a new address after a restart
+   * of the edge. From then on the member can get the room's key. Call this only for members that
+   * the application is told about, so that nobody can read its messages unnoticed.
    */
   update(member: KeyMember): void {
     const placement = this.#toPlacement(member, { isReachable: member.attendance === 'present' })
@@ -101,7 +104,10 @@ export class DeferredKeySession {
     )
   }
 
-  /** Appends a loss notice for one of our messages. It has no content, and so needs no key. */
+  /**
+   * Tells the members, through the log, that one of our messages is lost. The notice has no
+   * content, and so does not have to wait for a key.
+   */
   reportLoss(stream: number, counter: number): void {
     this.#run((session) => session?.reportLoss(stream, counter))
   }

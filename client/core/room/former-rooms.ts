@@ -10,7 +10,7 @@ import type { ReceivedMessage } from '../channels/messages.ts'
 const FORMER_ROOMS_MAX = 16
 
 export interface FormerRoom {
-  /** The state with which the next outbox begins. */
+  /** The numbers of the messages that we have sent, from which our next join continues. */
   handover: Handover
   readonly inbox: RoomInbox<ReceivedMessage>
 }
@@ -27,8 +27,8 @@ export class FormerRooms {
   #evictedCountMax = 0
 
   /**
-   * Removes and returns a room's state. An unknown room may be one that was evicted, so its numbers
-   * begin above all that those have used.
+   * Removes and returns a room's state. If we have none, the room may still be one that we have
+   * visited and since evicted. Its numbers therefore begin above all that evicted rooms have used.
    */
   take(room: string, connectionId: string): FormerRoom {
     const former = this.#rooms.get(room)

@@ -195,6 +195,7 @@ export class FrameOpener {
   async #openPresence(sender: Sender, frame: Frame): Promise<OpenResult> {
     if (sender.isOpeningPresence) {
       // Presence is a complete state, so this frame replaces an older one that is still waiting.
+      // The older one is counted as `passed`, which means overtaken.
       sender.nextPresence?.resolve(dropped('passed'))
       return new Promise((resolve) => {
         sender.nextPresence = { frame, resolve }
@@ -254,7 +255,7 @@ export class FrameOpener {
     const { keyId, stream, counter, seen } = frame.header
     const label = { kind, stream, counter, seen }
     const decryptWith = async (key: FrameKey | KeyFailure): Promise<OpenResult> => {
-      // A string says why there is no key.
+      // Instead of a key, the machine may pass a string that says why it has none.
       if (typeof key === 'string') {
         return this.#isClosed ? dropped('closed') : { outcome: key, ...label }
       }

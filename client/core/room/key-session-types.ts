@@ -57,7 +57,10 @@ export interface Placement {
 }
 
 export interface SealOptions {
-  /** Waits for a key that no former member holds, instead of allowing them 30 seconds. */
+  /**
+   * Normally a key stays in use for up to 30 seconds after one of its holders has left. If this is
+   * true, the frame waits for a key that no former member holds.
+   */
   readonly withoutFormerMembers?: boolean
   readonly signal?: AbortSignal
 }

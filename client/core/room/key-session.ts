@@ -3,6 +3,9 @@
 // machine only chooses keys. This class runs the cryptography, and carries the machine's requests
 // for keys, and its answers, over the links to other members.
 //
+// The key changes over time. A member announces a new one with an *epoch record* in the room's
+// *log*, the sequence in which the edge orders joins, leaves and room-wide messages.
+//
 // Callers use deferred-key-session.ts, which documents the public methods.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
@@ -48,7 +51,10 @@ import type {
   SealOptions,
 } from './key-session-types.ts'
 
-/** The machine gives up on a fetch before this, so the timeout only releases the link's queue. */
+/**
+ * The timeout for sending a key request or an answer. The machine has given up on fetching the key
+ * by then, so the timeout serves only to remove the message from the link's queue.
+ */
 const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
 
 type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
@@ -70,8 +76,9 @@ export class KeySession {
     presence: new SerialQueue(),
   }
   /**
-   * The callbacks of the frames that wait for a key to be sealed with, by token. Calling one
-   * without a choice cancels its frame.
+   * To seal a frame, we ask the machine for a key, and it answers later with a `sealWith` effect
+   * that repeats our token. These are the callbacks that wait for such an answer, by token. Calling
+   * one without an argument cancels its frame.
    */
   readonly #keyWaiters = new Map<number, (choice?: SealWith) => void>()
   /** Cancels the messages that are still on their way when the room closes. */
@@ -210,7 +217,8 @@ export class KeySession {
     const endpoint = endpointKey(from)
     const sender = this.#machine.memberAt(endpoint)
 
-    // The machine judges every request itself, but takes answers only from members that it knows.
+    // The machine decides for itself who may have a key, so it gets requests from unknown senders
+    // too. Answers are passed on only if they come from a member that it knows.
     if (message === undefined) {
       this.#owner.dropped('malformed')
     } else if (message.kind === 'request') {
@@ -227,7 +235,8 @@ export class KeySession {
     const endpoint = this.#machine.endpointOf(to) ?? ''
     const link = this.#owner.links.all.get(parseConnectionId(endpoint))
 
-    // A malicious edge may have given the member's connection id to another peer in another room.
+    // Links are looked up by connection id, and a malicious edge may have given the same id to
+    // another peer in another room. We check the peer id too, so that no key goes to that peer.
     const isLinkToMember = link !== undefined && endpointKey(link) === endpoint
     if (!isLinkToMember) {
       return false

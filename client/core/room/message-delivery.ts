@@ -108,7 +108,8 @@ export class MessageDelivery {
   // ---- members and the edge ---------------------------------------------------------------------
 
   added({ connectionId, credentials }: KnownMember): void {
-    // The credentials contain a number that the member draws for each join.
+    // The outbox needs to tell a member's visits to the room apart, and calls each one a *stay*.
+    // The credentials identify it, because they contain a random number that is new for each join.
     this.#dispatchToOutbox({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
   }
 
@@ -128,7 +129,10 @@ export class MessageDelivery {
     this.#inbox.dispatch({ kind: 'removed', sender: endpointKey(member), isBlocked })
   }
 
-  /** A blocked member still holds the room key, so the outbox must know whether there are any. */
+  /**
+   * Tracks which members the application has blocked. They still hold the room key and could read
+   * our frames in the log, so the outbox is told whether the room has any.
+   */
   setBlocked(member: string, isBlocked: boolean): void {
     const hadBlocked = this.#blocked.size > 0
     if (isBlocked) {
@@ -273,7 +277,9 @@ export class MessageDelivery {
     const pending = isRoomWide ? this.#pending.get(token) : this.#takePending(token)
     const ownOptions = isRoomWide ? undefined : pending?.options
 
-    // A copy must not expire while its caller is still waiting.
+    // A message to one member uses its caller's options. A copy gets the link's default lifetime,
+    // or the caller's timeout if that is longer, so that it cannot expire while the caller is
+    // waiting.
     const { links } = this.#client
     const options = ownOptions ?? {
       priority: PRIORITIES[stream] ?? 'normal',
@@ -339,7 +345,8 @@ export class MessageDelivery {
 
     const isDatagram = handling === UNACKNOWLEDGED
     if (isDatagram) {
-      // A datagram counts against no window, so nothing would limit how many wait in the inbox.
+      // Only reliable messages may have a position. An unreliable one is not subject to the link's
+      // flow control, so a peer could fill the inbox with any number of them.
       return this.#client.dropped('malformed')
     }
 
@@ -350,6 +357,9 @@ export class MessageDelivery {
   /** Receives a decrypted frame from the log. */
   receiveLogged(from: Endpoint, frame: FrameContent, logged: LoggedMessage): void {
     const { stream, counter, plaintext } = frame
+
+    // `previous` is the number of an earlier message of this sender, so it cannot exceed this
+    // one's.
     const followsLaterMessage = logged.previous > counter
     if (!isStream(stream) || followsLaterMessage) {
       return this.#client.dropped('malformed')
@@ -377,7 +387,10 @@ export class MessageDelivery {
     }
   }
 
-  /** We have no key for a frame. That is a loss only if it was meant for us. */
+  /**
+   * Tells the inbox to stop waiting for a frame that we cannot decrypt. It counts as a missed
+   * message only if `isForUs`, which is false for frames that were sent before we joined.
+   */
   skipUnreadable(from: Endpoint, { stream, counter }: FrameLabel, isForUs: boolean): void {
     if (isStream(stream)) {
       const sender = endpointKey(from)

@@ -107,7 +107,8 @@ class PasswordFilter implements ConnectionListener {
   }
 
   /**
-   * If we are in the room at the edge and the join still times out, it was waiting for the members.
+   * The error for a join that times out. If the edge has already admitted us, the join can only
+   * have been waiting for the members to confirm our password.
    */
   get delayError(): WaypostError | undefined {
     const { machine, name } = this.#room.connection
@@ -149,7 +150,8 @@ class PasswordFilter implements ConnectionListener {
     for (const member of roster.members()) {
       this.#reportMember(member)
 
-      // A link from another room is held up until we have the proof, so we ask for it at once.
+      // We may already have a link to this member through another room. That link is paused until
+      // the member has sent its link proof for this room, so we ask for the proof at once.
       if (this.#owner.links.to(member)?.isReachable) {
         this.permitsLink(member.connectionId)
       }
@@ -217,7 +219,8 @@ class PasswordFilter implements ConnectionListener {
     // The password machine's own signals are told from a link's signals by their first byte.
     const signal = as === 'signal' ? lookUpName(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
     if (signal === undefined) {
-      // Asking for the link sends our proof, which must precede our answer to a handshake.
+      // A relayed payload may begin a handshake. `permitsLink` is called for its side effect: it
+      // sends our link proof, which has to reach the member before our answer to that handshake.
       if (as === 'relay') {
         this.permitsLink(from.connectionId)
       }
@@ -255,9 +258,10 @@ class PasswordFilter implements ConnectionListener {
       return false
     }
 
-    // Links are looked up by connection id. A malicious edge may have assigned the same id to one
-    // of its own peers in another room. If only a relay peer has claimed the id for someone else,
-    // `Links.arrived` replaces that link.
+    // Links are looked up by connection id, and a malicious edge may have given this member's id to
+    // one of its own peers in another room. We must not use that link for this member. An
+    // unverified link is no obstacle: its id is only the claim of a peer that relays for it, and
+    // `Links.arrived` replaces such a link.
     const link = this.#owner.links.all.get(member.connectionId)
     const isIdTaken = link !== undefined && !link.isUnverified && link.id !== member.id
     if (isIdTaken) {
@@ -271,7 +275,8 @@ class PasswordFilter implements ConnectionListener {
 
   /** Tells the machine about a member, whether or not it has our password. */
   #reportMember(member: KnownMember): void {
-    // We cannot talk to such a member, but it must not count as one with another password.
+    // This member has our password, but is not in `proven` because we cannot link to it. Reporting
+    // it would make the machine count it as a member with a different password.
     if (this.#unlinkable.has(member)) {
       return
     }

@@ -31,7 +31,10 @@ export interface ConnectionListener {
    * without a password.
    */
   readonly proven?: WeakSet<KnownMember>
-  /** Set while the socket is in the room but the listener is holding up the join. */
+  /**
+   * The edge may have admitted us while the listener is still holding up the join, as it does to
+   * check a password. This is then the error to report if the join times out.
+   */
   readonly delayError?: WaypostError | undefined
   /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
   resumed?(resumption: Resumption): void
@@ -95,11 +98,12 @@ export class RoomConnection implements Relay {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
+  /** Tracks the handshakes of all links that are relayed through this room. */
   readonly load: HandshakeLoad
   readonly #options: RoomConnectionOptions
   /**
-   * The password filter, or a meeting that selects its members, wraps this listener before the
-   * connection starts.
+   * Receives the room's events. Before the connection starts, it may be replaced by a wrapper that
+   * hides some members. password-filter.ts does that, and so can a feature (../host/meeting.ts).
    */
   listener: ConnectionListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
@@ -108,7 +112,10 @@ export class RoomConnection implements Relay {
   #hello: Hello | undefined
   /** True if the edge has passed our hello on to the members, as it does in a small room. */
   #wasHelloDelivered = false
-  /** Records that will be sent through this room once their links have finished encrypting them. */
+  /**
+   * Links send encrypted packets, called *records*, through this room's relay. These are the
+   * records whose encryption has not finished yet.
+   */
   readonly #sealing = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
@@ -163,7 +170,7 @@ export class RoomConnection implements Relay {
    * and answer it at once.
    */
   async start(hello?: Promise<Hello>): Promise<void> {
-    // Without a shared hello, each link sends its own.
+    // If our hello could not be created, we join without one, and each link sends its own later.
     this.#hello = await hello?.catch(() => undefined)
     this.dispatch({ kind: 'start' })
   }
@@ -267,6 +274,8 @@ export class RoomConnection implements Relay {
 
   #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
     this.#socket.accepted()
+
+    // The listener starts the links' handshakes, which read `sentHello`. Only then may we erase it.
     this.#wasHelloDelivered = greeted
     this.listener.entered(again)
     this.#forgetHello()

@@ -1,6 +1,7 @@
-// Creates the two halves of a room's message path, and connects them. `SealedFrames` encrypts and
-// decrypts what passes through the edge, and `MessageDelivery` puts messages in order. In between,
-// each decrypted frame is decoded here, and waits until its sender is a member.
+// Builds the message pipeline of a room for room-view.ts, from two parts that call each other.
+// `SealedFrames` encrypts and decrypts *frames*, the messages that go to the whole room through the
+// edge. `MessageDelivery` puts messages in order. In between, each decrypted frame is decoded here,
+// and waits until its sender is a member.
 
 import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'

@@ -4,17 +4,20 @@
 // after a leave until the member's last messages have arrived. It leaves the order of messages and
 // the room's key to room-traffic.ts.
 //
-// A received message passes through three stages. `admit` holds it until its sender is a member,
-// the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
-// channel.
+// active-room.ts calls this class with the events of the room's connection, and client.ts with the
+// messages that arrive over links. A received message passes through three stages. `admit` holds it
+// until its sender is a member, the *inbox* (message-delivery.ts) holds it until all earlier
+// messages have been delivered, and `#deliver` hands it to its channel.
 //
 // The application does not see everyone in the roster:
 // - A *blocked* member is one that the application has blocked. It still gets the room's key.
 // - An *excluded* member gets no key. Its own key contradicts its user, or a feature has banned it.
 // - *Hidden* means blocked or excluded.
 //
-// A *guest* has joined only to reach somebody, and has neither presence nor the key. The machines
-// know a member by its connection id, which is what a string called `member` holds.
+// A *guest* has joined only to reach somebody, and has neither presence nor the key. Each member is
+// an *endpoint*, which is one running client of a peer, such as a browser tab. The state machines
+// identify it by its connection id, so a string called `member` holds such an id. A *frame* is a
+// message that is encrypted with the room's key and sent through the edge.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -128,7 +131,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#machine,
     (effect) => this.#perform(effect),
   )
-  /** Lets the machine send our presence once for a whole batch of inputs. */
+  /**
+   * Schedules an `endOfTurn` input after a batch of other inputs. The machine waits for it before
+   * it sends our presence, so several changes in a row result in one message.
+   */
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, TrackedMember>()
@@ -146,8 +152,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
   /**
-   * The handles are told after the members have been updated, so their state can briefly lag behind
-   * this one.
+   * The room's current state. `stateChanged` sets it first, then updates the members, and only then
+   * tells the handles, so `shared.state` can briefly lag behind.
    */
   #state: HandleState = 'connecting'
 
@@ -182,7 +188,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   // ---- the application's handle -----------------------------------------------------------------
 
-  /** Resolves when the members that were here before us are listed, or have had their chance. */
+  /**
+   * Resolves when the members that were here before us are listed, or when we have stopped waiting
+   * for their presence. `join()` waits for this.
+   */
   get ready(): Promise<void> {
     return this.#ready.promise
   }
@@ -231,6 +240,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
       },
     })
 
+    // Without the feature `calls`, a listener for media would never be called. Wrap `on`, so that
+    // adding one throws instead.
     const { on } = room
     const checkedOn: typeof on = (event, listener) => {
       if (event === 'media' || event === 'mediaBlocked') {
@@ -262,7 +273,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
   }
 
-  /** Rebuilds the list only if it can have changed, or joining would take quadratic time. */
+  /**
+   * Schedules an update of `room.unapproved` if this member can have changed it. An update scans
+   * all members, so doing one for every arrival would make joining take quadratic time.
+   */
   #checkUnapproved({ access }: KnownMember): void {
     if (access?.isImpostor || this.#unapproved.length > 0) {
       this.#updateUnapprovedSoon()
@@ -274,8 +288,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   arrived(endpoint: KnownMember): void {
     this.#checkUnapproved(endpoint)
 
-    // The endpoint has no link if a malicious edge has assigned it the connection id of another
-    // peer's link.
+    // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
+    // given it a connection id that already belongs to our link to another peer.
     const { links } = this.#client
     if (this.#state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
       return
@@ -295,13 +309,16 @@ export class RoomView implements ChannelOwner, ApplicationView {
       return this.#addKeyHolder(endpoint)
     }
 
-    // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
+    // Some of our earlier messages may be waiting for a key, and the newcomer must not be able to
+    // read them. So the outbox, which sends our messages, hears of the member first, and can
+    // withdraw those frames before the member becomes a holder of the key.
     this.delivery.added(endpoint)
     this.#addKeyHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
 
-    // Events that remain from an earlier visit must be emitted before we replace its entry.
+    // The member may have left and come back before we have emitted all events of its last visit.
+    // Those events read its old entry, so the machine must emit them before we replace that.
     this.#dispatch({ kind: 'replacing', member: connectionId })
     this.#members.set(connectionId, { endpoint, peer: snapshot, receivedAtMs: 0 })
     this.#dispatch({
@@ -328,7 +345,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#checkUnapproved(endpoint)
     this.#selfAndHost.departed(endpoint)
 
-    // A guest counts too, because it may still have the key from an earlier join.
+    // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,
+    // because it may still have the key from an earlier join as a full member.
     const wasKeyHolder = this.#keyHolders.delete(endpoint)
     if (wasKeyHolder || isGuest(endpoint)) {
       this.frames.keys.left(endpoint, departure)
@@ -359,7 +377,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.linkChanged(endpoint.connectionId)
   }
 
-  /** A sign of life from a member whose presence `join()` is waiting for extends that wait. */
+  /**
+   * Called when a member has sent us something through the relay. If `join()` is still waiting for
+   * that member's presence, this shows that the member is alive, and extends the wait.
+   */
   receivedRelayed({ connectionId }: KnownMember): void {
     if (this.#machine.isAwaited(connectionId)) {
       this.#dispatch({ kind: 'heard', member: connectionId })
@@ -381,8 +402,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   /**
-   * Waits for a microtask, because a member also loses its path just before it leaves, which
-   * deserves no `update`.
+   * Called when the route to a member has changed. A member also loses its route just before it
+   * leaves, and that should not cause an `update` event, so we check only after a microtask.
    */
   pathChanged(member: string): void {
     queueMicrotask(() => this.#checkForUpdate(member))
@@ -541,7 +562,10 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
   }
 
-  /** The event waits until the list of peers reflects whatever has caused the change. */
+  /**
+   * Emits `host` in a microtask. A new host is often caused by a join or a leave, and listeners
+   * should find `room.peers` already updated. A host that has been replaced by then is skipped.
+   */
   #announceHost(host: RoomHost): void {
     queueMicrotask(() => {
       if (this.#selfAndHost.host === host && this.#state !== 'closed') {
@@ -573,8 +597,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** Emits `missed`. Without a connection id, we do not know whose messages were lost. */
   #reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
-      // This can happen before `join()` resolves, so the event is deferred until the application
-      // adds a listener.
+      // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
+      // We then remember it, and `open` reports it again once a listener is added.
       const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
       this.#hasUnreportedGap = !hasListener
 
@@ -636,7 +660,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   /**
-   * How many others have recently sent presence or unreliable frames. The machine paces ours by it.
+   * How many other members have recently sent presence or unreliable frames. The machine uses this
+   * number to throttle our own.
    */
   get #otherSenders(): number {
     return this.#active.connection.machine.activeSenders(nowMs())
@@ -734,7 +759,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
     const tracked = this.#members.get(connectionId)
     const isStranger = state === undefined && !arrival.isFrame
     if (isStranger) {
-      // The edge has not announced the sender, so our socket may be dead.
+      // A peer believes that it shares this room with us, but the edge has not announced it. Our
+      // socket may have died unnoticed, so we ask the connection to test it.
       this.#active.connection.dispatch({ kind: 'suspected' })
     }
 
@@ -766,7 +792,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
 
-    // A member's last requests can arrive after it has left.
+    // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
+    // we abort them at once.
     if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId)) {
       this.channels.endpointLeft(member.endpoint)
     }
@@ -814,6 +841,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#findEndpoints(to).map(({ connectionId }) => {
+      // The member holds our message until it has our presence, so the machine may send that first.
       this.#dispatch({ kind: 'addressing', member: connectionId })
       return options.isUnordered
         ? this.delivery.sendUnordered(bytes, limits, connectionId)
@@ -956,8 +984,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   // ---- closing ----------------------------------------------------------------------------------
 
   /**
-   * The socket stays open until our last messages have been delivered and `sending` has settled,
-   * for at most a second.
+   * Closes the room for the application at once. The socket stays open for up to a second more,
+   * until our last messages have been delivered and `sending` has settled.
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') {

@@ -20,8 +20,8 @@ import type { RoomConnection } from './room-connection.ts'
 
 export interface FramesClient extends ClientServices {
   /**
-   * The latest number of this client's presence updates and unreliable frames. It keeps growing
-   * across joins, because members may remember an earlier one.
+   * The counter that numbers this client's presence updates and unreliable frames. It is not reset
+   * when we join a room again, because members may still remember a number from our earlier visit.
    */
   updateCounter: number
 }
@@ -44,7 +44,10 @@ export interface FramesListener {
 }
 
 interface FramesInProgress {
-  /** A count, because a chain of promises would keep every frame that follows a stuck one. */
+  /**
+   * How many frames are being opened. We count them instead of chaining their promises, because one
+   * stuck frame would keep the whole chain behind it in memory.
+   */
   frames: number
   readonly finished: PromiseWithResolvers<void>
 }
@@ -56,7 +59,10 @@ export class SealedFrames {
   readonly #listener: FramesListener
   /** The senders whose frames from the log are being opened. */
   readonly #opening = new Map<string, FramesInProgress>()
-  /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
+  /**
+   * We send each append to the log with a token, which the edge returns in its confirmation. This
+   * maps each unconfirmed token to the id that the caller of `append` has chosen.
+   */
   readonly #appends = new Map<number, number>()
   #lastToken = 0
   /** The token of our newest epoch record, the entry of the log that announces a new key. */
@@ -176,15 +182,20 @@ export class SealedFrames {
       return this.#listener.unreadable(sender, result, isForUs)
     }
 
-    // The member may have been unreachable for longer than one fetch of its key lasts. So we try
-    // again, for as long as this is still its presence and it is still in the room.
+    // We could not get the key of a member's presence, perhaps because the member was unreachable
+    // for the whole attempt. So we try again, for as long as this is still its latest presence and
+    // it is still in the room.
     const isCurrentPresence = expectedKind === 'presence' && sender.metadata === frame
     if (isCurrentPresence && this.#listener.holders.has(sender)) {
       void this.open(expectedKind, sender, frame)
     }
   }
 
-  /** Calls `next` once the sender's frames from the log have been opened, which may be at once. */
+  /**
+   * Calls `next` when none of the sender's frames from the log is being opened any more, which may
+   * be at once. The room uses this to deliver a member's last messages before it forgets the
+   * member.
+   */
   afterFrames(connectionId: string, next: () => void): void {
     const opening = this.#opening.get(connectionId)
     if (opening === undefined) {
@@ -201,7 +212,10 @@ export class SealedFrames {
     this.#appends.set(this.#append(frame), id)
   }
 
-  /** Called when the frames that the edge has not confirmed yet will be appended again. */
+  /**
+   * Forgets the appends that the edge has not confirmed. This is called when they may have been
+   * lost, and their sender is about to append them again.
+   */
   forgetAppends(): void {
     this.#appends.clear()
   }

@@ -1,5 +1,9 @@
-// Provides `room.self` and `room.host`. Both are snapshots that are replaced when they change, so
-// that React detects the change. protocol/core/room/host-election.ts chooses the host.
+// Provides `room.self` and `room.host` for room-view.ts. Both are snapshots that are replaced when
+// they change, so that React detects the change.
+//
+// The *host* is the member that has been connected for the longest time. This class reports each
+// member's connection time to protocol/core/room/host-election.ts, which chooses the host and its
+// *term*, a number that grows with each new host.
 
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
@@ -67,13 +71,17 @@ export class SelfAndHost {
     this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
     this.#dispatch({ kind: 'entered' })
 
-    // The election reports nothing if we have kept our term, but we stepped down in the meantime.
+    // `interrupted` cleared `isSelf` when we lost our socket. If we are still the host with the
+    // same term, the election reports no change, so we have to set it again ourselves.
     if (this.host.connectionId === this.#identity.connectionId && !this.host.isSelf) {
       this.#publish({ ...this.host, isSelf: true })
     }
   }
 
-  /** A host without a socket steps down, because the others replace it as soon as they notice. */
+  /**
+   * Called when we have lost our socket. If we are the host, we clear `isSelf` at once, because the
+   * other members will choose a new host as soon as they notice.
+   */
   interrupted(): void {
     this.#dispatch({ kind: 'interrupted' })
 
@@ -93,7 +101,8 @@ export class SelfAndHost {
       const isSelf = member === this.#identity.connectionId
       const elected = isSelf ? this.endpoint : this.#connection.machine.roster.of(member)
 
-      // If the roster has already lost the member, its departure follows and elects another.
+      // The elected member may have just left the edge's list of members. We skip it then, because
+      // `departed` is about to be called for it, and causes another election.
       if (elected !== undefined) {
         const { id, access } = elected
         this.#publish({ id, userId: access?.userId, connectionId: member, term, isSelf })

@@ -38,7 +38,7 @@ export class LinkStreams {
   readonly #runner: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
   readonly #port: StreamPort
-  /** True if our own client is closing, which changes the error of the streams that fail. */
+  /** True if our own client is closing. Streams then fail with `closed`, not `peer-unreachable`. */
   #isClosing = false
   /** Resolves when the link has delivered our latest message, or has given up. */
   #lastSending: Promise<void> | undefined

@@ -1,6 +1,7 @@
 // One byte stream to a peer, as a ReadableStream and a WritableStream. The streams machine
-// (protocol/core/streams/machine.ts) does the framing and the flow control. The two directions end
-// separately.
+// (protocol/core/streams/machine.ts) does the framing and the flow control. This class turns reads
+// and writes into inputs for that machine, and link-streams.ts calls it with the machine's events.
+// The two directions end separately, and `#sending` and `#receiving` hold their states.
 //
 // A timer runs only while an operation is waiting for the peer, so an idle stream can stay open
 // indefinitely. When the timer fires, it checks when the stream last made progress, and either
@@ -80,7 +81,10 @@ export class PeerStream implements WaypostStream {
   ownsChunks = false
   /** Undefined unless the application has chosen a timeout. */
   #timeoutMs: number | undefined
-  /** The listener must be removed, because a signal may outlive many streams. */
+  /**
+   * Removes the listener that `limit` has added to the caller's signal. That is necessary when the
+   * stream ends, because one signal may outlive many streams.
+   */
   #removeAbortListener: (() => void) | undefined
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
@@ -403,8 +407,9 @@ export class PeerStream implements WaypostStream {
 
   /** Passes the bytes to the machine. Returns a promise only if the writer has to wait. */
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
-    // The application may reuse its array once this write has resolved. By then, everything has
-    // been sent except the tail that we copy here.
+    // The application may reuse its array once this write has resolved. A write resolves when at
+    // most `STREAM_PENDING_BYTES_MAX` are still unsent, so only that many bytes at the end have to
+    // be copied. The rest is passed to the machine as a view.
     const tailBytes = this.ownsChunks ? 0 : STREAM_PENDING_BYTES_MAX
     const tailStart = Math.max(0, bytes.length - tailBytes)
     if (tailStart > 0) {

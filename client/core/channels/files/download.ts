@@ -19,8 +19,8 @@ export class Download {
   #stream: PeerStream
   #reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>
   /**
-   * A stream with which the sender has resumed. It is answered when the current one has no read in
-   * progress, so the offset is exact.
+   * A new stream that the sender has opened after an outage. We do not tell it our offset until the
+   * read on the old stream has ended, because that read could still add to `#receivedBytes`.
    */
   #nextStream: PeerStream | undefined
   /** Ends the wait for the next stream. */
@@ -121,8 +121,8 @@ export class Download {
   }
 
   /**
-   * Stops waiting for the sender. Bytes that have all arrived stay readable, because we have
-   * confirmed them.
+   * Stops waiting for the sender to resume. If the whole file has already arrived, it stays
+   * readable, because we have told the sender that we have it.
    */
   close(error: WaypostError): void {
     this.#error ??= error

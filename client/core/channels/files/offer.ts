@@ -19,8 +19,8 @@ export interface FileOffer {
   readonly size: number
   readonly metadata: unknown
   /**
-   * A hash of the contents, in hexadecimal. It keeps an honest sender's files apart, and the
-   * receiver does not verify it.
+   * A hash of the contents, in hexadecimal. The receiver uses it only to recognize a file of which
+   * it already has a part, and does not check it against the bytes.
    */
   readonly hash: string
   /** Identifies the call of `sendFile` among those of the sending endpoint. */

@@ -1,5 +1,6 @@
-// Collects the bytes of a file for `accept()`. A persistent identity also stores each complete
-// part, so that a reloaded page can continue.
+// Collects the bytes of an incoming file for `file.accept()`, in parts of `PART_BYTES`. If the
+// client has a persistent identity, and therefore a storage, each complete part is also stored, so
+// that a reloaded page can continue the download.
 //
 // Part n is stored under `files/ID/n`, and `files/index/ID` holds an `IndexEntry`. The id includes
 // the file's size. The storage is only a cache: if it fails, the transfer goes on, and the failure
@@ -61,8 +62,9 @@ export class PartialFile {
   }
 
   /**
-   * Returns how much of the file an earlier page has stored. Applications take a result above 0 for
-   * the user's consent, so parts that were accepted under another name or type do not count.
+   * Returns how much of the file an earlier page has stored. If the result is above 0, applications
+   * assume that the user has accepted this file before, and do not ask again. A sender could abuse
+   * that by offering the same bytes under another name or type, so such parts do not count.
    */
   async storedBytes(): Promise<number> {
     const entry = await this.#readEntry()
@@ -145,14 +147,15 @@ export class PartialFile {
   }
 
   /**
-   * Stores a part, and then enforces the limits. They count stored parts rather than announced
-   * sizes, and so cover concurrent downloads.
+   * Stores a part, and then deletes old files if the total exceeds the limit. The total is computed
+   * from the parts that are really stored, so it also covers downloads that run at the same time.
    */
   async #write(storage: Storage, index: number, part: Uint8Array): Promise<void> {
     const previous = await this.#readEntry()
     const stored = previous?.stored ?? 0
     if (index > stored) {
-      // The earlier parts have been deleted, so this one would be useless.
+      // A download can only continue from parts that have no gap. Some earlier parts of this file
+      // are not in the storage, so this one would be useless.
       return
     }
 

@@ -38,7 +38,8 @@ export class Downloads {
   async offered(stream: PeerStream, from: Endpoint, header: unknown): Promise<FilePart> {
     const offer = parseOffer(header)
 
-    // The id names the file, and outlives a reload. The key names one call of `sendFile`.
+    // `fileId` identifies the contents, and stays the same when either page reloads. `transferKey`
+    // identifies one call of `sendFile`, and matches a resumed stream to its download.
     const fileId = `${from.id}-${offer.hash}-${offer.size}`
     const transferKey = `${fileId} ${from.connectionId} ${offer.call}`
 
@@ -65,8 +66,8 @@ export class Downloads {
   }
 
   /**
-   * Fails the downloads of a room, or all of them. An interrupted download has no stream that would
-   * end it.
+   * Fails the downloads of a room, or all of them. Closing the streams is not enough, because a
+   * download that is waiting for its sender to resume has no open stream.
    */
   close(error: WaypostError, room?: string): void {
     for (const download of this.#active.values()) {

@@ -1,5 +1,6 @@
-// Waits for the steps of a file transfer, and words its errors.
-// protocol/core/channels/stall-detector.ts decides when a transfer without progress has failed.
+// Timeouts and error messages that the uploads and downloads of files share. Each read or write is
+// wrapped in `waitForStep`, which runs a `StallDetector` (protocol/core/channels/stall-detector.ts)
+// to decide when a transfer without progress has failed.
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import {

@@ -23,11 +23,11 @@ import { explainReset, leftError, stalledError, waitForStep } from './transfer-s
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024
-/** An answer is one number. */
+/** The receiver answers an offer with a single CBOR number, which takes at most this many bytes. */
 const ANSWER_BYTES_MAX = 9
 /**
- * After an outage, the receiver may list us later than we list it. This many refusals in a row mean
- * that it does not want us.
+ * After an outage, we may see the receiver in the room before it sees us, and until then it refuses
+ * our offers as coming from a stranger. We give up after this many such refusals.
  */
 const REFUSALS_MAX = 30
 
@@ -94,11 +94,13 @@ export class Upload {
 
     const stream = await openWithHeader(owner, endpoint, header, limits)
 
-    // `waitForStep` times the writes instead, and we never reuse a part that we have written.
+    // The stream needs no write timeout of its own, because `waitForStep` detects stalls. It need
+    // not copy our chunks either, because we never change them after writing.
     stream.hasWriteTimeout = false
     stream.ownsChunks = true
 
-    // The endpoints that exist at the time of the first offer are other tabs, not reloaded pages.
+    // Note which endpoints the peer has at the time of the first offer. These are its other tabs,
+    // and `#resume` must not mistake one of them for the receiver's reloaded page.
     const isFirstOffer = this.#stream === undefined
     if (isFirstOffer) {
       for (const { connectionId } of stream.remote.siblings()) {
@@ -187,7 +189,8 @@ export class Upload {
       } catch (error) {
         const { code, cause } = error as WaypostError
 
-        // An unanswered offer may have gone to another tab, while the receiver is merely offline.
+        // We took a new endpoint for the reloaded page, but it has not answered. It may be an
+        // unrelated tab, while the real receiver is merely offline, so we keep waiting.
         const mayBeAnotherTab = !isBack && !remote.hasLeft()
         if (code === 'timeout' && mayBeAnotherTab) {
           continue
@@ -243,8 +246,8 @@ export class Upload {
 }
 
 /**
- * Tells the receiver, which would otherwise keep waiting. This has no effect on a stream that has
- * already failed.
+ * Aborts the stream, so that the receiver does not keep waiting for more data. This has no effect
+ * on a stream that has already failed.
  */
 function abortStream(stream: PeerStream, error: unknown): void {
   const failure = error as WaypostError
@@ -262,7 +265,10 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
   throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
 }
 
-/** A file that has changed on disk can no longer be read, so its contents always match the hash. */
+/**
+ * Reads the part that begins at `position`. Browsers refuse to read a file that has changed on disk
+ * since it was chosen, so the bytes always match the hash in our offer.
+ */
 export async function readPart(file: Blob, position: number): Promise<Uint8Array<ArrayBuffer>> {
   try {
     return new Uint8Array(await file.slice(position, position + PART_BYTES).arrayBuffer())
