@@ -46,6 +46,8 @@ const PACKAGE_CHUNKS = {
   connect: FIRST_SCRIPT,
   cbor: 'protocol/core/base/cbor.ts',
   'read-stream': 'protocol/core/base/read-stream.ts',
+  'refusal-error': 'protocol/core/edge/refusal-error.ts',
+  'error-response': 'protocol/core/edge/error-response.ts',
   'server-user': 'protocol/core/access/server-user.ts',
   'token-bucket': 'protocol/core/base/token-bucket.ts',
   // With these two in the core, every React application would have the core in its first script.

@@ -60,8 +60,8 @@ export { type Storage, storageBelow, withLock } from './identity/storage.ts'
 export type { EdgeAccess } from './host/edge-access.ts'
 export type { EdgeRequest } from './edge/edge-fetch.ts'
 export type { FeatureSocket } from './edge/feature-socket.ts'
-export { responseError } from './edge/edge-info.ts'
-export { refusalError } from './edge/socket-error.ts'
+export { responseError } from '../../protocol/core/edge/error-response.ts'
+export { refusalError } from '../../protocol/core/edge/refusal-error.ts'
 
 // Clocks, timers, and running state machines.
 export { type Alarm, nowMs, setAlarm, wallClockMs } from './base/clock.ts'

@@ -59,7 +59,8 @@ export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
-export { parseEdgeError, edgeUrl, readEdgeError } from './edge/edge-info.ts'
+export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
+export { edgeUrl, readEdgeError } from './edge/edge-info.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

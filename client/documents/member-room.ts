@@ -27,14 +27,14 @@ import type { Replica } from './replica.ts'
 const LINKS_MAX = 3
 
 /**
- * Calls `changed` when a peer starts or stops counting as a member, or its rights change. Resolves
- * to a function that leaves the room.
+ * Calls `onPeerChange` when a peer arrives, when its rights change, and when it stops counting as
+ * present. Resolves to a function that leaves the room.
  */
 export async function joinMemberRoom(
   host: FeatureHost,
   { membership, log, id: documentId }: Replica,
   name: string,
-  changed: (endpoint: Endpoint, isMember: boolean) => void,
+  onPeerChange: (endpoint: Endpoint, isPresent: boolean) => void,
 ): Promise<() => void> {
   const members = new Map<string, Endpoint>()
 
@@ -44,10 +44,9 @@ export async function joinMemberRoom(
   // True while we are disconnected from the room ourselves.
   let isInterrupted = false
 
-  const dropDepartedPeers = () => dropUnlessLinked(host, departed, { isInterrupted, changed })
+  const dropDepartedPeers = () => dropUnlessLinked(host, departed, { isInterrupted, onPeerChange })
 
-  const keepLinkTo = (endpoint: Endpoint): unknown =>
-    holder.hold(endpoint, () => room.connect(endpoint))
+  // The holder keeps our links to members open, and reports their state.
   const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
       // Reconnect a failed link. Use a timer rather than a microtask, so that frames already on
@@ -77,7 +76,7 @@ export async function joinMemberRoom(
       // Report a peer even if it is not in the roster, because a new member can arrive before its
       // roster entry does. The roster is checked for each message anyway.
       departed.delete(connectionId)
-      changed(member, true)
+      onPeerChange(member, true)
 
       const isMember =
         membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
@@ -105,10 +104,14 @@ export async function joinMemberRoom(
     // Updates still go through the log.
     closed: () => {
       for (const endpoint of [...members.values(), ...departed.values()]) {
-        changed(endpoint, false)
+        onPeerChange(endpoint, false)
       }
     },
   })
+
+  function keepLinkTo(endpoint: Endpoint): void {
+    holder.hold(endpoint, () => room.connect(endpoint))
+  }
 
   return () => {
     room.leave()
@@ -118,24 +121,26 @@ export async function joinMemberRoom(
 
 interface DepartureOptions {
   readonly isInterrupted: boolean
-  changed(endpoint: Endpoint, isMember: boolean): void
+  onPeerChange(endpoint: Endpoint, isPresent: boolean): void
 }
 
 /** Stops counting departed peers as members, unless they are linked and may only be offline. */
 function dropUnlessLinked(
   host: FeatureHost,
   departed: Map<string, Endpoint>,
-  { isInterrupted, changed }: DepartureOptions,
+  { isInterrupted, onPeerChange }: DepartureOptions,
 ): void {
   for (const endpoint of departed.values()) {
     const link = getLinks(host).find(endpoint)
-    const isEdgeOpen = endpoint.access === undefined
-    const mayOnlyHaveLostEdge = isInterrupted || isEdgeOpen
+
+    // Only a closed edge states a peer's access, and only such an edge can revoke it.
+    const canBeRevoked = endpoint.access !== undefined
+    const mayOnlyHaveLostEdge = isInterrupted || !canBeRevoked
     if (link?.isReachable && mayOnlyHaveLostEdge) {
       continue
     }
 
     departed.delete(endpoint.connectionId)
-    changed(endpoint, false)
+    onPeerChange(endpoint, false)
   }
 }

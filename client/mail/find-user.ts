@@ -1,5 +1,8 @@
 // Finds the peer that a message to a user should go to. We ask the directory of users first, and
 // fall back on the rooms that we share with the user. A *pin* is a user's remembered key.
+//
+// If neither gives an answer in time, the message is stored under the user's id alone. The one tab
+// of this device that sends stored mail then repeats the lookup.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -8,12 +11,15 @@ import type { TabContext } from './deliveries.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
-/** After this time, a message is stored without its user's key. A pinned user is found sooner. */
+/**
+ * How long `send` waits for the lookup. If the user has a pin, a slow lookup falls back on that
+ * before this time is up.
+ */
 const LOOKUP_WAIT_MS = 3_000
 
 type Recipient = Pick<OutgoingMessage, 'to' | 'userId' | 'formerIds'>
 
-/** Resolves to undefined if the leading tab has to look the user up later. */
+/** Resolves to undefined if the lookup has to be repeated later. */
 export function findUser(
   context: TabContext,
   userId: string,
@@ -21,10 +27,11 @@ export function findUser(
   deadlineMs: number,
 ): Promise<Recipient | undefined> {
   const waitMs = Math.min(LOOKUP_WAIT_MS, Math.max(1, Math.ceil(deadlineMs - nowMs())))
+  const lookUpOrPostpone = () => withDeadline(lookUp(context, userId), waitMs, () => undefined)
 
-  return within(`looking up the user '${userId}'`, { signal, closed: context.host.signal }, () =>
-    withDeadline(lookUp(context, userId), waitMs, () => undefined),
-  )
+  // A slow lookup is not an error, but an aborted call or a closed client is.
+  const signals = { signal, closed: context.host.signal }
+  return within(`looking up the user '${userId}'`, signals, lookUpOrPostpone)
 }
 
 async function lookUp(context: TabContext, userId: string): Promise<Recipient | undefined> {
@@ -34,7 +41,8 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
   } catch (error) {
     const recipient = findInRooms(context, userId)
     if (isTemporary(error)) {
-      // The user's own devices would never see what we sent to a tab without their identity.
+      // The peer in the room may be a tab with a temporary identity. Mail to it would never reach
+      // the user's devices, so in that case we wait until the directory answers again.
       const isUsable = recipient !== undefined && (await hasDevice(context, recipient.to))
       return isUsable ? recipient : undefined
     }
@@ -47,16 +55,21 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
   }
 }
 
-/** If the directory fails, a room may still know the user, under the key that we remember. */
-function findInRooms({ port, users }: TabContext, userId: string): Recipient | undefined {
-  const endpoint = port.endpointOf({ userId })
-  const pin = users.pins.table.get(userId)
-  const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
+/** Looks for the user among the members of our rooms. If the user has a pin, it must match. */
+function findInRooms(context: TabContext, userId: string): Recipient | undefined {
+  const endpoint = context.port.endpointOf({ userId })
+
+  const pin = context.users.pins.table.get(userId)
+  const newKeyAwaitsApproval = pin?.change !== undefined
+  const isTrusted = pin === undefined || (pin.id === endpoint?.id && !newKeyAwaitsApproval)
 
   return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
 }
 
-/** A peer that does not answer in time may lack a persistent identity, so it does not count. */
+/**
+ * Asks a peer whether it is a device with a persistent identity. Resolves to false if it does not
+ * answer in time.
+ */
 async function hasDevice({ port, links }: TabContext, peer: PeerId): Promise<boolean> {
   await links.greet(peer)
 

@@ -1,6 +1,9 @@
 // Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return
 // network failures as values rather than throwing, because callers retry a failed request instead
 // of reporting an error.
+//
+// Each of a peer's devices has a mailbox. A request names its device in `?device=`, and one that
+// names none goes to the mailbox of the peer's *first device*.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
@@ -156,7 +159,8 @@ export class MailboxApi {
     // A success that echoes no id cannot have come from the mailbox.
     const reason = isSuccess ? 'unreachable' : readRefusalReason(answer)
     if (reason === 'bad-access') {
-      // The first mailbox may have passed to another device, so the next attempt names its own.
+      // We may have omitted the device's id although another device has since become the first.
+      // Forget which one is first, so that the next attempt includes the id.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
     }
 
@@ -165,16 +169,16 @@ export class MailboxApi {
 
   /**
    * Fetches a prekey bundle and a challenge, or the challenge alone. Fetching a bundle may use up
-   * one of the peer's one-time prekeys.
+   * one of the peer's one-time prekeys, and only that can require a proof of work.
    */
   async getPrekeys(
     mailbox: DeviceAddress,
     what: 'bundle' | 'challenge only',
     proofOfWork?: string,
   ): Promise<PrekeysAnswer> {
-    const path = what === 'bundle' ? 'prekeys' : 'prekeys?challenge=only'
-    const query = proofOfWork === undefined ? '' : `?proofOfWork=${proofOfWork}`
-    const answer = await this.#request(mailbox, path + query)
+    const bundleQuery = proofOfWork === undefined ? '' : `?proofOfWork=${proofOfWork}`
+    const query = what === 'bundle' ? bundleQuery : '?challenge=only'
+    const answer = await this.#request(mailbox, `prekeys${query}`)
 
     const challengeBytes = readBase64url(answer?.body.challenge)
     const challenge = challengeBytes && readChallenge(challengeBytes)
@@ -195,7 +199,7 @@ export class MailboxApi {
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
     const answer = await this.#request(peer, 'devices')
-    const { devices, first, unreadable, version, mailboxTags, ...rest } = answer?.body ?? {}
+    const { devices, first, unreadable, version, mailboxTags, ...flags } = answer?.body ?? {}
     if (!Array.isArray(devices)) {
       return undefined
     }
@@ -206,11 +210,11 @@ export class MailboxApi {
     const firstDevice = valid.find((id) => id === first)
     this.#firstDevices.set(peer, firstDevice)
 
-    const ids = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
+    const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
-      ...rest,
+      ...flags, // `isMailOnly` and `hasRemovals` are taken as the edge sent them.
       devices: valid.slice(0, MAIL_DEVICES_MAX),
-      unreadable: ids,
+      unreadable: unreadableIds,
       version: readTag(version),
       mailboxTags: Array.isArray(mailboxTags) ? mailboxTags.map(readTag) : [],
     }
@@ -332,8 +336,10 @@ export class MailboxApi {
     const { peer, device } = splitAddress(mailbox)
     const url = `v1/mailboxes/${peer}/${path}`
 
-    const isFirst = device === peer || device === this.#firstDevices.get(peer)
-    if (own === undefined && isFirst) {
+    // A request to our own mailbox always names the device, because it carries its credentials.
+    const namesNoDevice = device === peer
+    const isFirstDevice = device === this.#firstDevices.get(peer)
+    if (own === undefined && (namesNoDevice || isFirstDevice)) {
       return url
     }
 

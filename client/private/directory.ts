@@ -3,6 +3,10 @@
 //
 // *Hops* are the peers that forward private messages, and their *records* are their signed
 // encryption keys. A *tick* is the unit of time, which all peers count on the edge's clock.
+//
+// The edge serves a *snapshot* of the list, which it renews periodically, so that all peers see the
+// same hops. Each response also has the edge's time, and the ids of newly stored envelopes. That is
+// why this class also counts the ticks, schedules work by them, and passes those ids on.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -12,8 +16,9 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import { type FeatureHost, nowMs, refusalError, setAlarm } from '../core/index.ts'
+import { type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { type Time, watchClock } from '../core/internals.ts'
+import { requestEdge } from './requests.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
@@ -35,10 +40,6 @@ const RECORDS_MISSING = -1
 const TICK_MS_MIN = 100
 /** How many versions of the list we remember besides the newest. */
 const OLD_VIEWS_MAX = 3
-const ERROR_CODES: Readonly<Record<number, WaypostError['code']>> = {
-  403: 'not-allowed',
-  404: 'version-mismatch',
-}
 
 export class Directory {
   /** The length of a tick, and how many ticks a hop's key is valid. Set by the first response. */
@@ -53,7 +54,10 @@ export class Directory {
   /** How far the edge's clock is ahead of ours. */
   #aheadMs = 0
   #views: readonly View[] = []
-  /** When the edge froze the last list that we read. It omits the records that are older. */
+  /**
+   * The time of the last snapshot that we read, which lets the edge omit the records that we
+   * already have. 0 requests all records.
+   */
   #sinceMs = 0
   #answeredAtMs = 0
 
@@ -85,7 +89,7 @@ export class Directory {
       })
     }
 
-    directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
+    directory.every(POLL_TICKS, () => directory.#read(), { afterTicks: POLL_TICKS })
 
     // Read the edge's time again, because the monotonic clock may have stopped while the device
     // slept. If this read fails, the next poll corrects the clock.
@@ -116,10 +120,10 @@ export class Directory {
   }
 
   /**
-   * Runs `work` periodically until the routes close. A failure is reported, and does not stop later
-   * runs.
+   * Runs `work` after `afterTicks`, and then every `ticks` until the routes close. A failure is
+   * reported, and does not stop later runs.
    */
-  every(ticks: number, work: () => Promise<unknown> | undefined, afterTicks = 0): void {
+  every(ticks: number, work: () => Promise<unknown> | undefined, { afterTicks = 0 } = {}): void {
     let isBusy = false
     const run = async () => {
       // Schedule from the planned time, because accumulated drift would make the client skip a
@@ -183,15 +187,20 @@ export class Directory {
     const aheadMaxMs = list.atMs - requestedAtMs
     this.#aheadMs = Math.min(Math.max(this.#aheadMs, aheadMinMs), aheadMaxMs)
     this.#answeredAtMs = nowMs()
-    this.#sinceMs = list.frozenAtMs
 
-    this.hops = await Promise.all(validHops(list).map((hop) => this.#addKeys(hop)))
+    // If the edge has omitted records that we do not have, probably because we have switched edges,
+    // we request all records next time.
+    const listed = validHops(list)
+    const lacksRecords = listed.some((hop) => hop.records.length === 0 && !this.#findKnown(hop))
+    this.#sinceMs = lacksRecords ? 0 : list.frozenAtMs
+
+    this.hops = await Promise.all(listed.map((hop) => this.#addKeys(hop)))
 
     const { hops } = this
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
     // Everyone derives the same tick from the list, so all users switch to it at the same moment.
-    const frozenTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
-    const view = { fromTick: frozenTick + WARM_UP_TICKS, hops, digest }
+    const snapshotTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
+    const view = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
     this.#views = [...this.#views.slice(-OLD_VIEWS_MAX), view]
 
     this.tickMs = list.tickMs
@@ -199,19 +208,15 @@ export class Directory {
     this.onStored(list.stored)
   }
 
+  /** Returns our copy of a hop, unless its records have changed since. */
+  #findKnown(hop: Pick<ListedHop, 'id' | 'recordsAtMs'>): KeyedHop | undefined {
+    return this.hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
+  }
+
   /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
   async #addKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
-    const known = this.hops.find(
-      ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
-    )
-
     if (records.length === 0) {
-      // The edge omitted records that we do not have, probably because we have switched edges. We
-      // request all records next time.
-      if (known === undefined) {
-        this.#sinceMs = 0
-      }
-
+      const known = this.#findKnown(hop)
       return {
         ...hop,
         records,
@@ -243,32 +248,4 @@ function digestInput(hops: readonly KeyedHop[], keyTicks: number): Uint8Array[] 
 
     return [description, ...keys.map(({ key }) => key)]
   })
-}
-
-/**
- * Calls a route under /v1/private, with POST if there is a body. These are background requests, so
- * they stop once the edge has refused this client, and resume when `openPrivateRoutes` is called
- * again.
- */
-export async function requestEdge<Answer>(
-  host: FeatureHost,
-  path: string,
-  signal: AbortSignal,
-  body?: object,
-): Promise<Answer> {
-  const sent = body instanceof Uint8Array ? (body as Uint8Array<ArrayBuffer>) : JSON.stringify(body)
-  const response = await host.edge.fetch(`v1/private/${path}`, {
-    signal,
-    isBackground: true,
-    ...(body && { method: 'POST', body: sent }),
-  })
-
-  const answer = await response.json()
-  if (response.ok) {
-    return answer
-  }
-
-  const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
-  const problem = `private routes: the edge answered ${response.status}: ${answer?.error?.message}`
-  throw refusalError(code, problem)
 }

@@ -19,7 +19,7 @@ import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private
 import { MachineRunner } from '../core/index.ts'
 import { isServer } from '../core/internals.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
-import { requestEdge } from './directory.ts'
+import { requestEdge } from './requests.ts'
 
 export class RunningHop {
   /** Undefined while the directory has no free slot for this hop. */

@@ -12,7 +12,7 @@ import { type EnvelopeBody, openPrivateEnvelope } from '../../protocol/private/c
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import type { FeatureHost, Via } from '../core/index.ts'
 import type { RoutesContext } from './context.ts'
-import { requestEdge } from './directory.ts'
+import { requestEdge } from './requests.ts'
 
 export interface InboxListener {
   /** Returns a promise if the application handles the message asynchronously. */

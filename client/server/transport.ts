@@ -12,6 +12,12 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import {
+  foreignAnswerError,
+  parseEdgeError,
+  parseJsonBody,
+  routeError,
+} from '../../protocol/core/edge/error-response.ts'
+import {
   decodeJobResult,
   encodeJob,
   type JobInput,
@@ -33,7 +39,7 @@ export interface BackendOptions {
 /** Longer than any job may take, so that the caller gets the job's own error if there is one. */
 const ANSWER_TIMEOUT_MS = 90_000
 
-/** The edge's errors that are not a refusal, by status. */
+/** A refusal with any other status is `not-allowed`. */
 const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
   404: 'version-mismatch',
   413: 'too-large',
@@ -71,7 +77,13 @@ export class Transport {
   /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */
   async call<Result>(route: string, body: object): Promise<Result> {
     const response = await this.#post(route, 'application/json', JSON.stringify(body))
-    return response.json()
+
+    const answer = parseJsonBody(await response.text())
+    if (answer === undefined) {
+      throw foreignAnswerError(this.#baseUrl)
+    }
+
+    return answer as Result
   }
 
   /** Has the backend's Durable Object do a job. */
@@ -81,8 +93,12 @@ export class Transport {
     return decodeJobResult<Name>(new Uint8Array(await response.arrayBuffer()))
   }
 
+  get #baseUrl(): URL {
+    return this.#edge ?? new URL(LOCAL_ORIGIN)
+  }
+
   async #post(route: string, type: string, body: BodyInit): Promise<Response> {
-    const url = new URL(`v1/server/${route}`, this.#edge ?? LOCAL_ORIGIN)
+    const url = new URL(`v1/server/${route}`, this.#baseUrl)
     url.searchParams.set('network', this.network)
 
     const request = new Request(url, { method: 'POST', headers: { 'Content-Type': type }, body })
@@ -92,7 +108,8 @@ export class Transport {
         ? await fetchLocally(request, this.#env)
         : await this.#sendRemotely(request)
     if (!response.ok) {
-      throw await readError(response)
+      const text = await response.text().catch(() => '') // The status alone still gives an error.
+      throw toError(this.#baseUrl, response.status, text)
     }
 
     return response
@@ -139,44 +156,12 @@ export function fetchLocally(request: Request, env: object, access: Access = {})
   return localEdge(request, env, access)
 }
 
-interface EdgeError {
-  readonly code?: string
-  readonly message?: string
-  readonly retryAfterMs?: number
-}
-
-/**
- * Turns a failed response into an error. The edge words its messages as "what happened; advice".
- */
-async function readError(response: Response): Promise<Error> {
-  const { status } = response
-  const body = (await response.json().catch(() => null)) as { error?: EdgeError } | null
-  const {
-    code,
-    message = `the edge answered with status ${status}`,
-    retryAfterMs,
-  } = body?.error ?? {}
-
-  if (status === 400) {
+function toError(edge: URL, status: number, text: string): Error {
+  // The edge has rejected the caller's arguments, which is a mistake in the application.
+  const { message } = parseEdgeError(parseJsonBody(text))
+  if (status === 400 && message !== undefined) {
     return new TypeError(message)
   }
 
-  const [problem = message, hint] = message.split(/; (.*)/s)
-  return new WaypostError(toErrorCode(status, code), problem, {
-    ...(hint !== undefined && { hint }),
-    ...(retryAfterMs !== undefined && { retryAfterMs }),
-  })
-}
-
-function toErrorCode(status: number, edgeCode: string | undefined): ErrorCode {
-  if (edgeCode === 'quota') {
-    return 'quota'
-  }
-
-  // A response without a code does not come from the edge.
-  if (status >= 500 || edgeCode === undefined) {
-    return 'edge-unreachable'
-  }
-
-  return CODES_BY_STATUS[status] ?? 'not-allowed'
+  return routeError(edge, status, text, CODES_BY_STATUS[status] ?? 'not-allowed')
 }

@@ -4,6 +4,9 @@
 // The first `connect()` on a device waits for the enrolment, so that a device with the wrong
 // identity fails before the application shows empty documents. Later ones resolve from storage, and
 // the enrolment is confirmed in the background once the client is online.
+//
+// An *attempt* is one enrolment at one edge. Every path below gets it from `#getOrStartAttempt`,
+// and differs only in who waits for it, and in whether a failure is retried.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
@@ -51,11 +54,12 @@ export class Enroller {
   readonly #host: FeatureHost
   readonly #users: UsersPort
   #user: Enrolment['user']
-  /** The edges at which the enrolment has succeeded, or is under way. */
+  /** Each edge's attempt, if it is under way or has succeeded. A failed attempt is removed. */
   readonly #attempts = new Map<EdgeAccess, Promise<void>>()
-  /** The edges at which the enrolment has succeeded at least once. */
+  /** The edges that have ever accepted us, even if a later attempt has failed. */
   readonly #enrolledAt = new WeakSet<EdgeAccess>()
-  readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
+  /** The timer for each edge's next attempt in the background. */
+  readonly #retryTimers = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
 
   constructor(host: FeatureHost, users: UsersPort) {
     this.#host = host
@@ -68,12 +72,12 @@ export class Enroller {
   }
 
   cancelRetries(): void {
-    this.#retries.forEach(clearTimeout)
+    this.#retryTimers.forEach(clearTimeout)
   }
 
   /**
-   * Reads the stored enrolment, and resolves when `connect()` may. It waits for the edge only on
-   * the first connection, or for a replacement of the identity.
+   * Reads the stored enrolment. `connect()` waits for this method, which in turn waits for an edge
+   * only on the device's first connection, or when the identity is being replaced.
    */
   async start(): Promise<void> {
     const account = getAccount(this.#host)
@@ -103,12 +107,12 @@ export class Enroller {
     })
 
     if (!hasFeature(this.#host, 'mail')) {
-      edges.on('accessInDoubt', () => this.#enrolAgain())
+      edges.on('accessInDoubt', () => this.#recheckAccess())
     }
 
     const isFirstConnect = stored === undefined && account.hasToken
     if (isFirstConnect || account.replace !== undefined) {
-      await this.#enrolBeforeConnecting()
+      await this.#waitForFirstVerdict()
     }
   }
 
@@ -117,25 +121,28 @@ export class Enroller {
     if (this.#user === undefined) {
       const { edge } = this.#host
       this.#attempts.delete(edge)
-      await this.#enrolOnce(edge, { withNewToken: true })
+      await this.#getOrStartAttempt(edge, { withNewToken: true })
     }
   }
 
-  async #enrolBeforeConnecting(): Promise<void> {
+  async #waitForFirstVerdict(): Promise<void> {
     const account = getAccount(this.#host)
     const edges = getEdges(this.#host)
-    const attempts = edges.configured.map((edge) => this.#enrolOnce(edge, { withNewToken: false }))
+    const attempts = edges.configured.map((edge) =>
+      this.#getOrStartAttempt(edge, { withNewToken: false }),
+    )
 
-    // One edge is enough, so that an application can start while another one is down. `first`
-    // resolves with the first success, or with a refusal that retrying cannot change.
-    const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
-    const ignore = () => undefined
+    // One edge's verdict is enough, so that an application can start while another edge is down.
+    // This rejects only if every attempt has failed for a reason that may pass.
+    const firstVerdict = Promise.any(attempts.map(toVerdict))
+    const failLikeFirstEdge = () => attempts[0]
+    const continueOffline = () => undefined
 
-    // A replacement must not seem to have succeeded when it has not. Any other failure is retried
-    // once the client is online.
+    // A replacement must not seem to have succeeded when it has not, so it needs a verdict. An
+    // ordinary enrolment can do without one, because it is retried once the client is online.
     const refusal = account.replace
-      ? await first.catch(() => attempts[0])
-      : await withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore)
+      ? await firstVerdict.catch(failLikeFirstEdge)
+      : await withDeadline(firstVerdict.catch(continueOffline), ENROL_WAIT_MS, continueOffline)
     if (refusal) {
       throw refusal
     }
@@ -165,7 +172,7 @@ export class Enroller {
    * A mailbox is told when its device has been removed or its identity replaced. A client without
    * one has to ask whether it may go on.
    */
-  #enrolAgain(): void {
+  #recheckAccess(): void {
     if (this.#user === undefined) {
       return
     }
@@ -179,7 +186,7 @@ export class Enroller {
   /** Enrols in the background, and retries until that succeeds or is refused for good. */
   #enrolInBackground(edge: EdgeAccess, failures = 0): void {
     const { signal, report } = this.#host
-    this.#enrolOnce(edge, { withNewToken: failures > 0 }).catch((error) => {
+    this.#getOrStartAttempt(edge, { withNewToken: failures > 0 }).catch((error) => {
       this.#users.closeIfFatal(error)
       report.failure('enrolling')(error)
 
@@ -187,19 +194,19 @@ export class Enroller {
         return
       }
 
-      clearTimeout(this.#retries.get(edge))
+      clearTimeout(this.#retryTimers.get(edge))
 
       const delayMs = backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
       const timer = setTimeout(() => this.#enrolInBackground(edge, failures + 1), delayMs)
-      this.#retries.set(edge, timer)
+      this.#retryTimers.set(edge, timer)
     })
   }
 
   /** Starts an enrolment, unless one has succeeded or is under way at this edge. */
-  #enrolOnce(edge: EdgeAccess, options: { readonly withNewToken: boolean }): Promise<void> {
+  #getOrStartAttempt(edge: EdgeAccess, options: { readonly withNewToken: boolean }): Promise<void> {
     const attempt =
       this.#attempts.get(edge) ??
-      this.#sendEnrolment(edge, options).catch((error) => this.#retryAfterOtherEdges(edge, error))
+      this.#sendRequest(edge, options).catch((error) => this.#retryAfterOtherEdges(edge, error))
     this.#attempts.set(edge, attempt)
     attempt.catch(() => this.#attempts.delete(edge))
 
@@ -216,11 +223,11 @@ export class Enroller {
       throw error
     }
 
-    await Promise.allSettled(others.map((other) => this.#sendEnrolment(other)))
-    await this.#sendEnrolment(edge)
+    await Promise.allSettled(others.map((other) => this.#sendRequest(other)))
+    await this.#sendRequest(edge)
   }
 
-  async #sendEnrolment(edge: EdgeAccess, { withNewToken = false } = {}): Promise<void> {
+  async #sendRequest(edge: EdgeAccess, { withNewToken = false } = {}): Promise<void> {
     const { hasToken } = getAccount(this.#host)
 
     // Replacing again could undo a later replacement by another device.
@@ -306,11 +313,17 @@ export function isFatal(error: unknown): error is WaypostError {
   return error instanceof WaypostError && fatal.includes(error.reason ?? error.code)
 }
 
-/** Returns a refusal that `connect()` must report, and rethrows a failure that may pass. */
-function returnIfFinal(error: WaypostError): WaypostError {
-  if (error.cause === 'token-stale' || isFatal(error)) {
-    return error
-  }
+/**
+ * Resolves to an edge's *verdict*: undefined if it has accepted us, or its refusal if retrying
+ * cannot change that. Rejects if the attempt has failed for a reason that may pass.
+ */
+function toVerdict(attempt: Promise<void>): Promise<unknown> {
+  return attempt.catch((error: WaypostError) => {
+    const isFinal = error.cause === 'token-stale' || isFatal(error)
+    if (!isFinal) {
+      throw error
+    }
 
-  throw error
+    return error
+  })
 }

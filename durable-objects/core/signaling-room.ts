@@ -13,7 +13,7 @@ import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
-import { connectionsMax } from '../../protocol/core/edge/rate-limit/limits.ts'
+import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
@@ -135,7 +135,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   /** Tells the machine how many more sockets the client's IP address may open, if it is limited. */
   #describeSource({ caller: { address } }: Upgrade): JoinSource | undefined {
-    const limit = connectionsMax(this.env)
+    const limit = getSocketsPerAddressMax(this.env)
     if (address === undefined || limit === 0) {
       return undefined
     }

@@ -22,7 +22,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import {
-  connectionsMax,
+  getSocketsPerAddressMax,
   type ProtectionSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
@@ -203,7 +203,7 @@ export class Sockets<State> {
     }
 
     // A setting of 0 disables the limit.
-    const socketsMax = connectionsMax(this.env) || Infinity
+    const socketsMax = getSocketsPerAddressMax(this.env) || Infinity
     return this.countFrom(address) < socketsMax
   }
 

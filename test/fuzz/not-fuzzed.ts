@@ -31,6 +31,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
       'protocol/private/crypto/hop-record.ts#readHopRecord',
       'protocol/topics/crypto/signatures.ts',
     ],
+  'It only calls `JSON.parse`.': ['protocol/core/edge/error-response.ts#parseJsonBody'],
   'It reads one integer inside a Durable Object, which the fuzzer cannot run.': [
     'durable-objects/documents/log-server.ts',
   ],
@@ -88,6 +89,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'It picks a part of a value that has already been decoded.': [
     'protocol/connections/frames.ts#parseEndpointKey',
     'protocol/core/access/access.ts#parseDocumentScope',
+    'protocol/core/edge/error-response.ts#parseEdgeError',
     'protocol/core/room/key/credentials.ts#readPasswordProof',
     'protocol/core/room/key/credentials.ts#readPreimage',
     'protocol/monitoring/metrics.ts#readCount',

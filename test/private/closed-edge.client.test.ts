@@ -2,8 +2,8 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { requestEdge } from '../../client/private/directory.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
+import { requestEdge } from '../../client/private/requests.ts'
 import { createToken } from '../../client/server/index.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -1,5 +1,5 @@
-// Reads what an edge says about itself: its description from GET /v1/bootstrap, the other edges
-// that it lists, and its error responses.
+// Reads what an edge says about itself: its description from GET /v1/bootstrap, and the other
+// edges that it lists.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -13,7 +13,14 @@ import {
   parseIceServers,
   parsePathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
-import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import {
+  type EdgeError,
+  foreignAnswerError,
+  isTemporaryStatus,
+  parseEdgeError,
+  parseJsonBody,
+  responseError,
+} from '../../../protocol/core/edge/error-response.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import {
   DISCOVERED_EDGES_MAX,
@@ -23,7 +30,6 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Failures } from '../base/failures.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import type { Storage } from '../identity/storage.ts'
-import { refusalError } from './socket-error.ts'
 
 /** The part of `Edge` that is needed to send it a request. */
 export interface EdgeAddress {
@@ -55,10 +61,6 @@ export function untilClosed(
 ): AbortSignal {
   return AbortSignal.any([client.closed, ...signals].filter((signal) => !!signal))
 }
-
-/** Returns true for HTTP statuses that are worth retrying. */
-export const isTemporaryStatus = (status: number) =>
-  status >= 500 || status === 429 || status === 408
 
 // ---- the edge's description ---------------------------------------------------------------------
 
@@ -106,7 +108,7 @@ export async function readEdgeInfo(
   }
 
   // A refusal without Waypost's error body must come from some other server.
-  const body = parseJson(text)
+  const body = parseJsonBody(text)
   const isEdgeError = parseEdgeError(body).message !== undefined
   if (!response.ok && (isEdgeError || isTemporaryStatus(response.status))) {
     throw responseError(url, response.status, text)
@@ -133,7 +135,7 @@ export async function readOtherEdges(
   const bytes = await storage
     ?.get(otherEdgesKey(url, network))
     .catch(failures.reporter('reading the list of edges'))
-  return parseOtherEdges(parseJson(new TextDecoder().decode(bytes)), url)
+  return parseOtherEdges(parseJsonBody(new TextDecoder().decode(bytes)), url)
 }
 
 /**
@@ -226,14 +228,6 @@ function parseOtherEdges(list: unknown, own: URL): string[] {
   return [...others].slice(0, DISCOVERED_EDGES_MAX)
 }
 
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined // The caller treats invalid JSON like any other unexpected content.
-  }
-}
-
 /**
  * Returns false if the client may contact only edges that the application configured. This matters
  * because an edge sees the client's IP address and its token.
@@ -248,59 +242,8 @@ export function mayUseDiscoveredEdges(client: {
 
 // ---- error responses ----------------------------------------------------------------------------
 
-export interface EdgeError {
-  /**
-   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
-   * example.
-   */
-  readonly code: string | undefined
-  readonly message: string | undefined
-  /** 0 if the edge did not specify a delay. */
-  readonly retryAfterMs: number
-}
-
-/** Reads the error from the parsed JSON body of an edge's response. */
-export function parseEdgeError(body: unknown): EdgeError {
-  const error = (body as { error?: Record<string, unknown> } | null)?.error
-  const { code, message, retryAfterMs } = error ?? {}
-
-  return {
-    code: typeof code === 'string' ? code : undefined,
-    message: typeof message === 'string' ? message : undefined,
-    retryAfterMs: typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0,
-  }
-}
-
-/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
-export function foreignAnswerError(url: URL): WaypostError {
-  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
-    hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
-  })
-}
-
 export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
   return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
-}
-
-/**
- * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
- * into `not-allowed`.
- */
-export function responseError({ origin }: URL, status: number, text: string): WaypostError {
-  const { code, message } = parseEdgeError(parseJson(text))
-  // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
-  const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
-  if (quotaProblem !== undefined) {
-    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
-  }
-
-  const problem = `${origin} answers with status ${status}`
-  if (isTemporaryStatus(status)) {
-    const explanation = message ?? `${problem}; try again later`
-    return refusalError('edge-unreachable', explanation, { cause: code })
-  }
-
-  return refusalError('not-allowed', message ?? problem, { cause: code })
 }
 
 /** Like `parseEdgeError`, but reads the body from a copy of the response. */
@@ -310,5 +253,5 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
     .text()
     .catch(() => '') // A truncated body is treated as a body without error details.
 
-  return parseEdgeError(parseJson(text))
+  return parseEdgeError(parseJsonBody(text))
 }

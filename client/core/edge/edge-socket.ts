@@ -13,6 +13,7 @@
 import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   CLOSE_CODE_BASE,
@@ -26,7 +27,6 @@ import {
 import type { EarlyJoin } from './early-join.ts'
 import { type Edge, loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
-import { refusalError } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =

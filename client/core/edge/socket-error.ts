@@ -3,22 +3,6 @@
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 
-/**
- * The edge words its refusals as "what happened; advice". This splits such a text into the message
- * and the hint.
- */
-export function refusalError(
-  code: ErrorCode,
-  text: string,
-  options?: { readonly cause: unknown },
-): WaypostError {
-  const [problem = '', advice] = text.split(/; (.*)/)
-  return new WaypostError(code, problem, {
-    ...options,
-    ...(advice && { hint: advice.replace(/./, (first) => first.toUpperCase()) }),
-  })
-}
-
 /** Reports an exception that did not come from the edge, such as one from WebCrypto. */
 export function deviceError(cause: unknown): WaypostError {
   const hint = 'This failed on the device, not at the edge.'

@@ -13,6 +13,7 @@ import {
   parseTurnServers,
   type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
+import { parseEdgeError } from '../../../protocol/core/edge/error-response.ts'
 import { TURN_AWAITED_MS } from '../../../protocol/core/edge/turn/limits.ts'
 import {
   type RenewalEffect,
@@ -25,7 +26,6 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import { parseEdgeError } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_ANSWER_MS = 10_000

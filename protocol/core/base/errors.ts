@@ -3,6 +3,9 @@
 //
 // Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an
 // invalid message from a peer is dropped and counted (drops.ts).
+//
+// Features have no error classes of their own, so the details that they add to an error, such as
+// mail's `messageId`, are optional fields of this class.
 
 /**
  * The default advice for each error code. Errors about identities have theirs in
@@ -35,7 +38,7 @@ export const HINTS = {
  * Codes that only documents, streams and other features report. Each such error brings its own
  * hint, so that other pages do not download the text.
  */
-type DocumentCode =
+type FeatureCode =
   | 'removed'
   | 'deleted'
   | 'discarded'
@@ -43,7 +46,6 @@ type DocumentCode =
   | 'read-only'
   | 'damaged'
   | 'internal'
-type LazyCode =
   | 'reset'
   | 'too-few-peers'
   | 'rejected'
@@ -51,13 +53,18 @@ type LazyCode =
   | 'mailbox-full'
   | 'not-found'
   | 'unsent-work'
+
+/**
+ * Codes for problems with an identity or a user. These errors bring their own hints too.
+ * `identity-conflict` is also a `reason`, which names the plain case of that code.
+ */
 type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'
 
 /**
  * The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives
  * the cause and remedy of each one.
  */
-export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode
+export type ErrorCode = keyof typeof HINTS | IdentityCode | FeatureCode
 
 /**
  * The `reason` of a `WaypostError` about an identity or a user. It tells apart causes that share a
@@ -131,6 +138,7 @@ export class WaypostError extends Error {
       hint?: string
     } = {},
   ) {
+    // A `FeatureCode` or an `IdentityCode` has no default hint, so the caller must pass one.
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)
 

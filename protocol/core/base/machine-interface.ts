@@ -1,4 +1,4 @@
-// The interface of the state machines that make all of Waypost's decisions.
+// The interface of the state machines that make decisions about time, order and failure.
 //
 // A machine receives an input together with the current time, and returns effects for its host to
 // perform. It never uses a timer, a socket, a clock or `await`. As a result, a Durable Object

@@ -9,7 +9,7 @@ import { TRACKER_SWARMS_MAX } from '../../../protocol/compat/tracker/requests.ts
 import { TRACKER_RECEIVERS_MAX } from '../../../protocol/compat/tracker/swarms.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
-import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { SOCKETS_PER_ADDRESS_DEFAULT } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'
@@ -132,7 +132,7 @@ it('limits the number of open sockets per address, and does not count silent soc
     return answer.status
   }
 
-  for (let i = 0; i < ADDRESS_CONNECTIONS_MAX; i++) {
+  for (let i = 0; i < SOCKETS_PER_ADDRESS_DEFAULT; i++) {
     expect(await statusFor('one')).toBe(101)
   }
 

@@ -46,6 +46,7 @@ export const DAY = 24 * HOUR
 const WAIT_MS = 5 * MINUTE
 const IDENTITY_SECRET = 'the secret from which the simulated server derives identities'
 
+/** What `team.sdk` contains. The compiler cannot check this text, so keep `Sdk` in step with it. */
 const ENTRY = `
   import worker, * as classes from './workers/index.ts'
   import { withCore } from './workers/core/index.ts'
@@ -73,7 +74,7 @@ const ENTRY = `
   )
 `
 
-/** For scenarios that must inspect a client, or make it misbehave. */
+/** Single exports of `ENTRY`, mostly for scenarios that inspect a client or make it misbehave. */
 interface Internals {
   readonly Y: typeof Y
   readonly getFeatureHost: typeof getFeatureHost

@@ -9,12 +9,12 @@ export const REQUEST_LIMITS = {
   RATE_NETWORK_PER_SECOND: 2_000,
 }
 
-/** The default for `SOCKETS_PER_ADDRESS_MAX`. */
-export const ADDRESS_CONNECTIONS_MAX = 100
+export const SOCKETS_PER_ADDRESS_DEFAULT = 100
 
+/** Describes the setting of this name. `getSocketsPerAddressMax` returns its value. */
 export const SOCKETS_PER_ADDRESS_MAX = integer(
   'Open sockets per IP address in one room or mailbox, and also new sockets per minute. Further ones get `edge-busy`. 0 disables the limit',
-  { default: ADDRESS_CONNECTIONS_MAX, min: 0, max: 1_000_000 },
+  { default: SOCKETS_PER_ADDRESS_DEFAULT, min: 0, max: 1_000_000 },
 )
 
 export interface ProtectionSettings {
@@ -25,13 +25,20 @@ export interface ProtectionSettings {
  * Returns the limit on sockets per address, or 0 if there is none. Throws a RangeError if the
  * setting is invalid.
  */
-export function connectionsMax(settings: ProtectionSettings): number {
+export function getSocketsPerAddressMax(settings: ProtectionSettings): number {
   return SOCKETS_PER_ADDRESS_MAX.read('SOCKETS_PER_ADDRESS_MAX', settings.SOCKETS_PER_ADDRESS_MAX)
 }
 
 /**
+ * Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times
+ * the work.
+ */
+const EXTRA_WORK_BITS_MAX = 4
+
+/**
  * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate
- * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit.
+ * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit, up
+ * to `EXTRA_WORK_BITS_MAX`.
  */
 export function extraWorkBits(usedFraction: number): number {
   // The small margin keeps a rounding error from adding a bit.
@@ -49,12 +56,6 @@ export const RATE_BUCKETS_MAX = 16_384
  * requests in quick succession.
  */
 export const REQUEST_REFUSALS_BURST = 500
-
-/**
- * Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times
- * the work.
- */
-const EXTRA_WORK_BITS_MAX = 4
 
 /**
  * The default limit on request bodies, large enough for a mailbox message. Larger bodies are

@@ -1,0 +1,96 @@
+// Converts an edge's failed HTTP responses into errors, for both the client and `waypost/server`.
+// The response may also come from something in front of the edge, such as Cloudflare or a proxy.
+
+import { type ErrorCode, WaypostError } from '../base/errors.ts'
+import { findQuotaProblemInResponse } from './budget/quota.ts'
+import { refusalError } from './refusal-error.ts'
+
+/** Returns true for HTTP statuses that are worth retrying. */
+export const isTemporaryStatus = (status: number) =>
+  status >= 500 || status === 429 || status === 408
+
+/** Returns undefined if the body is not JSON. */
+export function parseJsonBody(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return undefined
+  }
+}
+
+export interface EdgeError {
+  /**
+   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
+   * example.
+   */
+  readonly code: string | undefined
+  readonly message: string | undefined
+  /** 0 if the edge did not specify a delay. */
+  readonly retryAfterMs: number
+}
+
+/** Reads the error from the parsed JSON body of an edge's response. */
+export function parseEdgeError(body: unknown): EdgeError {
+  const error = (body as { error?: Record<string, unknown> } | null)?.error
+  const { code, message, retryAfterMs } = error ?? {}
+
+  return {
+    code: typeof code === 'string' ? code : undefined,
+    message: typeof message === 'string' ? message : undefined,
+    retryAfterMs: typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0,
+  }
+}
+
+/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
+export function foreignAnswerError(url: URL): WaypostError {
+  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
+    hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
+  })
+}
+
+/**
+ * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
+ * into `not-allowed`.
+ */
+export function responseError({ origin }: URL, status: number, text: string): WaypostError {
+  const { code, message } = parseEdgeError(parseJsonBody(text))
+  // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
+  const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
+  if (quotaProblem !== undefined) {
+    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
+  }
+
+  const problem = `${origin} answers with status ${status}`
+  if (isTemporaryStatus(status)) {
+    const explanation = message ?? `${problem}; try again later`
+    return refusalError('edge-unreachable', explanation, { cause: code })
+  }
+
+  return refusalError('not-allowed', message ?? problem, { cause: code })
+}
+
+/**
+ * Like `responseError`, for routes that have their own codes. The error gets `refusalCode` only if
+ * the edge itself has refused the request, and for another reason than a quota.
+ */
+export function routeError(
+  url: URL,
+  status: number,
+  text: string,
+  refusalCode: ErrorCode,
+): WaypostError {
+  const quotaProblem = findQuotaProblemInResponse(status, text)
+  if (quotaProblem !== undefined) {
+    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
+  }
+
+  const { code, message, retryAfterMs } = parseEdgeError(parseJsonBody(text))
+  const problem = message ?? `${url.origin} answers with status ${status}`
+  const options = retryAfterMs > 0 ? { cause: code, retryAfterMs } : { cause: code }
+  if (code === 'quota') {
+    return refusalError('quota', problem, options)
+  }
+
+  const isRefusal = code !== undefined && status < 500
+  return refusalError(isRefusal ? refusalCode : 'edge-unreachable', problem, options)
+}
