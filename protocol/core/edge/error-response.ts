@@ -5,6 +5,12 @@ import { type ErrorCode, WaypostError } from '../base/errors.ts'
 import { findQuotaProblemInResponse } from './budget/quota.ts'
 import { refusalError } from './refusal-error.ts'
 
+/** The fields of a `URL` that error messages use. */
+interface EdgeUrl {
+  readonly origin: string
+  readonly href: string
+}
+
 /** Returns true for HTTP statuses that are worth retrying. */
 export const isTemporaryStatus = (status: number) =>
   status >= 500 || status === 429 || status === 408
@@ -42,8 +48,8 @@ export function parseEdgeError(body: unknown): EdgeError {
 }
 
 /** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
-export function foreignAnswerError(url: URL): WaypostError {
-  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
+export function foreignAnswerError(url: EdgeUrl): WaypostError {
+  return new WaypostError('edge-unreachable', `the server at ${url.href} is not a Waypost edge`, {
     hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
   })
 }
@@ -52,7 +58,7 @@ export function foreignAnswerError(url: URL): WaypostError {
  * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
  * into `not-allowed`.
  */
-export function responseError({ origin }: URL, status: number, text: string): WaypostError {
+export function responseError({ origin }: EdgeUrl, status: number, text: string): WaypostError {
   const { code, message } = parseEdgeError(parseJsonBody(text))
   // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
   const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
@@ -74,7 +80,7 @@ export function responseError({ origin }: URL, status: number, text: string): Wa
  * the edge itself has refused the request, and for another reason than a quota.
  */
 export function routeError(
-  url: URL,
+  url: EdgeUrl,
   status: number,
   text: string,
   refusalCode: ErrorCode,
