@@ -1,7 +1,8 @@
-// Keeps downloaded chunks in the identity's storage, which signing out erases.
+// Caches the downloaded chunks of attachments for chunk-reader.ts. The cache is in the identity's
+// storage, so signing out erases it.
 //
-// A chunk is stored as the edge has sent it, under its hash. So it is useless without the
-// reference, and it is verified again each time that it is read.
+// A chunk is stored under its hash, still encrypted. It is therefore useless without the
+// attachment's *reference* (the object with its key), and it is verified again on every read.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -1,5 +1,8 @@
-// Downloads the chunks of one attachment in order, and verifies each one. The reference has the
-// hash of the first chunk, and each chunk has the hash of the next.
+// Downloads, verifies and decrypts the chunks of one attachment in order, for `download()` and
+// `stream()`.
+//
+// The chunks form a hash chain. The attachment's *reference* (the object that its upload returned)
+// has the hash of the first chunk, and each chunk contains the hash of the next.
 
 import { ChunkCipher } from '../../protocol/attachments/crypto/chunks.ts'
 import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'

@@ -1,5 +1,10 @@
-// Attachments: encrypted files that wait at the edge (docs/decisions/0014-documents.md). This
-// code is loaded by the first call of `attachments` or `document.attach()`.
+// Uploads, downloads and deletes attachments, which are encrypted files stored at the edge
+// (docs/decisions/0014-documents.md). This code is loaded by the first call of `attachments` or
+// `document.attach()`.
+//
+// An upload returns a *reference*: a JSON object with the file's key, the hash of its first chunk,
+// and its *address* (its id, and the document and room that it belongs to, if any). Anyone who
+// downloads the file needs that reference.
 
 import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'
 import { chunkCount } from '../../protocol/attachments/layout.ts'
@@ -236,7 +241,10 @@ function checkedAddress(callName: string, attachment: Attachment, document?: Own
   return address
 }
 
-/** Sends a request that changes an attachment. A document's attachment needs a writer's key. */
+/**
+ * Sends a request that uploads, deletes or restores an attachment. If it belongs to a document, the
+ * request must carry the access key of a member who may write to that document.
+ */
 async function sendChange(
   host: FeatureHost,
   details: AttachmentRequest,

@@ -1,5 +1,5 @@
-// Sends the requests of attachments to the edge, and repeats them until an outage is over. Each
-// request carries one chunk, so a transfer continues with the chunk that was interrupted.
+// Sends the HTTP requests for attachments to the edge, and retries them during an outage. Each
+// request carries one chunk, so an interrupted transfer resumes at the chunk that failed.
 
 import { CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/layout.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
@@ -30,16 +30,23 @@ const RETRY_MAX_MS = 10_000
  * broken rather than out of reach. The call then rejects with that error.
  */
 const ERROR_ANSWERS_MAX = 8
-/** Smaller chunks, such as thumbnails, mostly wait for the round trip, so they need no turn. */
+/**
+ * Chunks up to this size, such as thumbnails, skip the queues in `getTurns`. Their transfer time is
+ * mostly latency, so they take little bandwidth from the others.
+ */
 const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
 
 /**
- * A client's large chunks take turns in each direction. On a slow link, a gallery's requests would
- * otherwise share the bandwidth until all of them time out.
+ * The queues that limit a client to one large upload and one large download at a time. On a slow
+ * connection, the requests for a whole gallery would otherwise share the bandwidth until all of
+ * them time out.
  */
 const getTurns = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
 
-/** When a request of this client last succeeded. A transfer that awaits its turn is not stuck. */
+/**
+ * When any attachment request of this client last succeeded. The default timeout counts from this
+ * time, so that a transfer does not time out merely because it is queued behind others.
+ */
 export const getProgress = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
 
 export interface AttachmentRequest {
@@ -59,7 +66,10 @@ interface Answer {
   readonly body: Uint8Array
 }
 
-/** Resolves to the body of the edge's answer. Only the signal ends the wait for an outage. */
+/**
+ * Sends a request, and resolves to the body of the response. While the edge is unreachable, it
+ * keeps retrying until the request's signal aborts.
+ */
 export async function request(host: FeatureHost, details: AttachmentRequest): Promise<Uint8Array> {
   let errorAnswers = 0
 
@@ -126,7 +136,10 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
   }
 }
 
-/** Like documents, attachments stay at the first edge, because no other would have them. */
+/**
+ * Returns the first configured edge. Edges do not share their data, so attachments (like documents)
+ * keep using that one even when the client fails over to another.
+ */
 export function getAttachmentEdge(host: FeatureHost): EdgeAccess {
   return getEdges(host).configured[0] ?? host.edge
 }

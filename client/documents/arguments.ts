@@ -1,4 +1,4 @@
-// Checks the arguments of `openDocument()`.
+// Validates the arguments of `openDocument()`, and fills in the defaults of its options.
 
 import * as Y from 'yjs'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'

@@ -40,7 +40,8 @@ class AwarenessAdapter {
   readonly #shown = new Map<string, { readonly clientId: number; readonly text: unknown }>()
   #nextClientId = FIRST_CLIENT_ID
   /**
-   * Our editor's state as the presence last had it, which keeps the two from echoing each other.
+   * Our editor's state as it was last written to the presence or read from it. A change on either
+   * side is copied to the other, and comparing with this keeps it from being copied back forever.
    */
   #ownText: unknown
 
@@ -80,7 +81,10 @@ class AwarenessAdapter {
     }
   }
 
-  /** All handles of a document share one presence, so another handle's editor may have set it. */
+  /**
+   * Copies our own editor state from the presence to `Awareness`. All handles of a document share
+   * one presence, so another handle's editor may have changed it.
+   */
   #readOwnState(): void {
     const text = (this.#document.presence as Fields)[FIELD]
     if (text !== this.#ownText) {

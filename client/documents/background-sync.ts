@@ -46,6 +46,8 @@ class BackgroundSync {
     })
 
     host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
+
+    // Signing out calls `flush`, to send the edits of both open and closed documents first.
     extendCore(host, {
       flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),
     })

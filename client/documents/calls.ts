@@ -1,5 +1,5 @@
-// The calls of `waypost/documents`, which index.ts documents and loads on demand. Unlike index.ts,
-// this file needs the core.
+// Implements the public functions of `waypost/documents`. index.ts documents them, and loads this
+// file on demand, because it imports the client's core and index.ts must not.
 //
 // A document's *access* is its id together with the keys that open it. The *catalogue* is the
 // private document that lists all of the user's other documents.
@@ -61,7 +61,8 @@ export async function openDocument(
   const host = getFeatureHost(waypost, 'documents')
   getEdges(host).forgetRefusal()
 
-  // The shortcut lets the next page load show this document before its client has started.
+  // We store which document id these arguments have led to (shortcuts.ts). The next page load can
+  // then show the document before its client has started.
   const finding = findAccess(host, target, password).then((found) => {
     if (host.self.isPersistent && !isServer()) {
       const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
@@ -129,8 +130,9 @@ async function findAccess(
     return { access: await urlAccess(host, url), origin }
   }
 
-  // Opening a name normally creates its document. If this device has erased it after a deletion, we
-  // leave `creation` out, so that the edge has to say whether it has been undeleted.
+  // `creation` lets a device create the document when its name is first opened. If this device has
+  // erased the document after a deletion, we leave `creation` out. Opening then waits for the edge,
+  // which knows whether the document has been undeleted.
   const { creation, ...access } = await ownAccess(documents, name)
   const id = toBase64url(access.id)
   const deletionMark = await host.storage.get(FOLDERS.deleted + id)
@@ -141,7 +143,11 @@ async function findAccess(
   return { access: creation ? { ...access, creation } : access, origin }
 }
 
-/** A name leads to this identity's document, unless it has inherited one under that name. */
+/**
+ * Returns the access to the user's private document of this name. Its id is normally derived from
+ * the identity and the name. But if the user has replaced an earlier identity, a document that was
+ * inherited under this name keeps its old id, which has to be looked up in the catalogue.
+ */
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
 

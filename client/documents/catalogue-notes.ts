@@ -1,5 +1,6 @@
-// The *catalogue* is the private document that lists all of the user's other documents. A device
-// does not open it for every change, but stores a *note*, which catalogue.ts merges later.
+// Records changes for the *catalogue*, the private document that lists all of the user's other
+// documents. Loading the catalogue for every change would be slow, so a device only stores a small
+// *note*, which catalogue.ts merges into the catalogue when that is next read.
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -32,7 +33,10 @@ export interface CatalogueNote {
   readonly deletedAtMs?: number
   /** The id of the user who has added this one to the document. */
   readonly sharedBy?: string
-  /** True for a share that was moved to a new identity, until the user opens it. */
+  /**
+   * True for a document that was shared with the user's previous identity, and that the user has
+   * not opened yet.
+   */
   readonly isUnopened?: boolean
   /**
    * True if the application keeps the document out of its lists. It is still synced in the
@@ -65,7 +69,8 @@ export class CatalogueNotes {
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
     rows.set(key, encodeCbor([note], 'note'))
 
-    // A name has its own row, or opening the document again by its plain URL would overwrite it.
+    // Opening the document again on the same day overwrites the row above, and a plain URL has no
+    // name. Names therefore get rows of their own, so that they are not lost.
     if (name) {
       rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
     }

@@ -1,9 +1,10 @@
 // Lists an identity's documents.
 //
-// The list (the catalogue) is itself a private document, so it syncs to the identity's other
-// devices. It has an item for each document that the identity has opened. A document that someone
-// else has shared is listed from its share (shares.ts) until it is first opened. It is never
-// downloaded before that, so other users cannot use up this device's storage or bandwidth.
+// The list (the *catalogue*) is itself a private document, so it syncs to the identity's other
+// devices. It has an *item* for each document that the identity has opened. When another user adds
+// this one to a document, the edge delivers a notice called a *share* (shares.ts). The document is
+// listed from its share until it is first opened. It is never downloaded before that, so other
+// users cannot use up this device's storage or bandwidth.
 //
 // Opening a document only stores a *note* on the device (catalogue-notes.ts). The notes are merged
 // into the catalogue whenever it is read.
@@ -42,7 +43,7 @@ export interface CatalogueContents {
    * The ids of the documents that are reported as deleted, and of which this device has no copy.
    */
   readonly deleted: ReadonlySet<string>
-  /** Those of them that an admin may still be able to undelete. */
+  /** The documents in `deleted` that an admin may still be able to undelete. */
   readonly recentlyDeleted: Map<string, CatalogueItem>
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
@@ -88,8 +89,8 @@ export async function listedName(
 }
 
 /**
- * Deletes the shares of a document. That would not unlist one that has an item in the catalogue, so
- * this device's copy is checked first.
+ * Removes an unopened document from the list by deleting its shares. A document that has an item in
+ * the catalogue would stay listed regardless, so this throws if this device's copy has one.
  */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
   const { items } = await readCatalogue(documents, LOCAL_COPY_ONLY)
@@ -282,8 +283,9 @@ class Catalogue {
     const shares = await this.inbox.read({ isSynced: document?.synced ?? false })
     const all = [...doc.getMap<CatalogueItem>('documents')]
 
-    // A copy stays listed and synced, whatever another device reports, until this device has
-    // verified the deletion and erased it.
+    // Another device's report of a deletion is no proof. While this device has a copy, the document
+    // stays listed and keeps syncing, until this device has verified the deletion and erased the
+    // copy.
     const deleted = new Set<string>()
     for (const [id, { isDeleted }] of all) {
       if (isDeleted && !(await this.#documents.hasCopy(id))) {
@@ -376,7 +378,11 @@ class Catalogue {
     return unopened
   }
 
-  /** Lets the URL of a password-protected document open it on all of the user's devices. */
+  /**
+   * The keys of a password-protected document come from a *seed*, which its catalogue item carries.
+   * Storing the seeds on this device lets the URL alone open such a document, even if the password
+   * was entered on another device.
+   */
   async #storeSeeds(items: ReadonlyMap<string, CatalogueItem>): Promise<void> {
     const { storage } = this.#documents.host
     const stored = new Map(await storage.list(FOLDERS.seed))

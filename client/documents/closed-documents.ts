@@ -1,6 +1,7 @@
-// Runs the rounds of the background sync. A round uploads the unsent edits of closed documents, and
-// keeps this device's copies up to date. protocol/documents/background-sync.ts chooses the
-// documents from the *catalogue*, which is the user's own list of them.
+// Runs one *round* of the background sync whenever background-sync.ts asks for it. A round uploads
+// the unsent edits of closed documents, and keeps this device's copies up to date. `planRound`
+// (protocol/documents/background-sync.ts) chooses the documents from the *catalogue*, which is the
+// user's own list of them.
 
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -66,7 +67,8 @@ export function syncClosedDocuments(
         outcome = 'failed'
       }
 
-      // Further downloads could not be kept either. Documents with unsent edits come first.
+      // If storage has failed, further downloads could not be stored either, so we stop. No upload
+      // is skipped by that, because the documents with unsent edits come first in `ids`.
       if (result === 'storage-failed' && !unsent.has(id)) {
         break
       }
@@ -76,7 +78,10 @@ export function syncClosedDocuments(
   })
 }
 
-/** The lock only avoids duplicate work, so it is safe to take it from a tab that has stopped. */
+/**
+ * Runs a round under a lock that all tabs share. If another tab holds it for too long, we steal it.
+ * That is safe, because the lock only avoids duplicate work.
+ */
 async function withRoundLock(
   storage: Storage,
   round: () => Promise<RoundOutcome>,
@@ -131,7 +136,10 @@ async function describeClosed(
     })
 }
 
-/** Resolves to undefined if this device has no key, and the user may no longer get one. */
+/**
+ * Derives the id and keys of a listed document. Resolves to undefined for a room's document if this
+ * device has no key for it, and the server refuses to give the user one.
+ */
 async function listedAccess(
   documents: OpenDocuments,
   documentId: string,
@@ -153,7 +161,7 @@ async function listedAccess(
   })
 }
 
-/** Unless the result is `done`, the document is worth another attempt soon. */
+/** Syncs one closed document. Any result but `done` means that it should be retried soon. */
 async function syncDocument(
   documents: OpenDocuments,
   id: string,
@@ -196,7 +204,8 @@ async function syncDocument(
     return 'done'
   }
 
-  // A lasting refusal counts as an answer, or such documents would take up every round.
+  // The edge has refused the document for a lasting reason. We record it as checked anyway, or
+  // every round would choose it again.
   replica.device.saveCheckedDate(wallClockMs())
   await replica.device.commit()
   return replica.device.hasFailed ? 'storage-failed' : 'done'

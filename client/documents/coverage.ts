@@ -84,7 +84,8 @@ export class Coverage {
       return
     }
 
-    // Most clients keep a single range, and an array that starts empty would reserve room for 17.
+    // Most clients only ever have one range. We create the array with that range in it, because V8
+    // reserves room for 17 elements when something is pushed onto an empty array.
     const added = { from, to: from + length }
     const ranges = this.#ranges.get(key)
     if (ranges === undefined) {

@@ -1,6 +1,10 @@
 // This device's copy of a document's log, plus the pending updates that are not in the log yet. The
 // identity's storage encrypts both.
 //
+// The *log* is the sequence of edits that the edge stores, and this class keeps a *row* for each
+// entry. log-content.ts adds the rows, and replica.ts the pending updates. Every change is made in
+// memory at once, and committed to storage shortly afterwards.
+//
 // An update stays pending until it is contained in entries received from the edge, no matter which
 // client appended them. This single rule covers offline edits, key rotation, and an edge that has
 // lost its data.
@@ -53,8 +57,8 @@ export interface DeviceLogOptions {
   /** A random id for this tab, which makes the storage keys of its pending updates unique. */
   readonly tab: string
   /**
-   * If true, the rows are kept only in memory, and Yjs never looks at their content. Nothing is
-   * pending in such a log.
+   * True at the application's server, which never applies a document's content. The rows are then
+   * kept only in memory, Yjs never parses them, and no update is ever pending.
    */
   readonly isOpaque: boolean
   /** If true, the rows have no content at all. Only for an opaque log. */
@@ -82,7 +86,10 @@ export class DeviceLog {
   /** True if the last commit has failed. */
   hasFailed = false
   onCommit = () => {}
-  /** Called when a checkpoint lacks content of the log, which has become pending again. */
+  /**
+   * Called when a new checkpoint lacks some content of the rows that it replaces. That content has
+   * become pending again, and `bytes` is its size.
+   */
   onOmission: (bytes: number) => void = () => {}
   #options: DeviceLogOptions
   #role: Role | undefined
@@ -184,7 +191,10 @@ export class DeviceLog {
     return { roster: roster.map(([, bytes]) => bytes), updates }
   }
 
-  /** Continues with another connection to the same storage, after the commits that have begun. */
+  /**
+   * Switches to another connection to the same storage, once the running commits have finished.
+   * This is used when the client takes over a document that was opened before it started.
+   */
   moveTo({
     storage,
     freeStorage,
@@ -220,7 +230,11 @@ export class DeviceLog {
 
   // ---- pending updates --------------------------------------------------------------------------
 
-  /** Records an update as pending, unless the log already contains it. */
+  /**
+   * Records an update as pending, unless the log already contains it. `dueAtMs` is when this client
+   * should append it, which is `IN_NEXT_ENTRY` for its own edits. `sharedAtMs` is when the other
+   * connected clients saw it live.
+   */
   addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = NOT_SHARED): void {
     if (this.isOpaque) {
       return
@@ -240,7 +254,8 @@ export class DeviceLog {
 
   /**
    * Returns the next update to append, by merging the oldest pending updates that are due by
-   * `dueByMs`. If `difference` contains the same updates and is smaller, it is returned instead.
+   * `dueByMs`. `difference` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
+   * returned instead if it contains those updates and is smaller.
    */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     const batch = this.#nextBatch(dueByMs)
@@ -254,7 +269,7 @@ export class DeviceLog {
     return merged ?? batch[0]?.update
   }
 
-  /** The first update is always part of the batch, however large it is. */
+  /** Returns the due updates that fit into one entry. The first is included whatever its size. */
   #nextBatch(dueByMs: number): PendingUpdate[] {
     const batch: PendingUpdate[] = []
     let bytes = 0
@@ -301,6 +316,8 @@ export class DeviceLog {
     this.rows = checkpoint ? [checkpoint, ...retained] : retained
     this.#coverage = undefined
 
+    // `#deleteRows` makes pending whatever the new log lacks, so the growth in pending bytes is the
+    // amount that the checkpoint has left out.
     const bytesBefore = this.#pendingBytes
     this.#deleteRows(old.filter((row) => !isRetained(row)))
     const omittedBytes = this.#pendingBytes - bytesBefore
@@ -504,7 +521,10 @@ function followChain(rows: readonly LogRow[]): LogRow[] {
   return chain
 }
 
-/** Browsers say when the disk is full. Their other errors must not cost the user offline copies. */
+/**
+ * True if a failed commit may be due to a full disk. Browsers report that as `QuotaExceededError`.
+ * Freeing storage deletes the user's offline copies, so their other errors must not trigger it.
+ */
 function mayBeFull({ cause }: Error): boolean {
   return !(cause instanceof DOMException) || cause.name === 'QuotaExceededError'
 }

@@ -1,7 +1,8 @@
 // Derives a document's id and keys from its name, its password or its URL.
 //
-// The result is called the document's *access*. Its `self` is the keys of this member, and `former`
-// those of the identities that this one has replaced.
+// The result is called the document's *access*. In it, `self` holds this member's keys, and
+// `former` those of the identities that this one has replaced. `creation` is set if this client can
+// create the document in case it does not exist yet.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -24,7 +24,7 @@ export interface ClientDocument {
 export interface DocumentSource
   extends Pick<SharedDocument, 'id' | 'doc' | 'url' | 'role' | 'saved'> {
   readonly presence: DocumentPresence
-  /** A promise for as long as the client has not opened the document. */
+  /** The client's document, or a promise of it while the client has not opened it yet. */
   readonly opened: ClientDocument | Promise<ClientDocument>
 }
 
@@ -78,8 +78,8 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
       handle.signal.throwIfAborted()
       presence.update(changes)
     },
-    // `guard` aborts a call when the handle closes. Each number is the index of its options
-    // argument.
+    // `guard` wraps each method so that it aborts when the handle closes. The number next to a
+    // method's name is the position of its `options` argument.
     members: handle.guard(createMemberCalls(source, whenOpen), { add: 2, invite: 1, remove: 1 }),
     ...handle.guard(createVersionCalls(whenOpen), { versionAt: 1, restore: 1 }),
     ...handle.guard(createAttachmentCalls(whenOpen), { attach: 1, detach: 1 }),
@@ -136,8 +136,9 @@ function createAttachmentCalls(whenOpen: WhenOpen): Pick<DocumentApi, 'attach' |
 }
 
 /**
- * `handle.guard` would abort these calls when the handle closes. But `sync()` shares the time that
- * `close()` gives the last edits, and the other two close the handle themselves.
+ * These calls are not wrapped in `handle.guard`, which would abort them when the handle closes. A
+ * pending `sync()` should still succeed while `close()` uploads the last edits, and `delete()` and
+ * `discardUnsent()` close the handle themselves.
  */
 function createUnguardedCalls(
   whenOpen: WhenOpen,
@@ -160,5 +161,8 @@ function createUnguardedCalls(
   }
 }
 
-/** The document behind each handle that the client has opened, for an early handle to adopt. */
+/**
+ * Maps each ordinary handle to the document behind it. early-handle.ts uses this to send its calls
+ * to that document, once the client has opened it.
+ */
 export const documentsOfHandles = new WeakMap<DocumentApi, ClientDocument>()

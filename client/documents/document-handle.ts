@@ -1,4 +1,6 @@
-// Connects an open document to its handles.
+// Connects an open document (synced-document.ts) to its *handles*, the objects that
+// `openDocument()` returns. Each call gets its own handle, and all of them share one `Resource`,
+// which holds their common state. opening.ts calls these functions.
 //
 // A Y.Doc cannot refuse an edit, so closing needs more care than elsewhere. When a document closes
 // by itself, for example because the user's login has ended, an editor is usually still attached to
@@ -38,7 +40,8 @@ export function connectHandles(
   documentsByDoc.set(doc, document)
 
   const updateState = () => {
-    // Such a copy can save no more edits, so there is no reason to wait for `close()`.
+    // An erased or discarded copy can save no more edits, so we release it at once, instead of
+    // waiting for the application to call `close()`.
     if (document.isErased || document.problem === 'discarded') {
       resource.end(document.error)
       return
@@ -89,8 +92,9 @@ export function connectHandles(
 }
 
 /**
- * Makes the application's `close()` reject if it loses edits. The client also closes handles by
- * itself, where nobody could catch the error, and `waypost.close()` reports those losses.
+ * Wraps the handle's `close()`, so that it rejects if edits were lost. Only the application's own
+ * call does that. When the client closes a handle by itself, nobody could catch the error, so such
+ * a loss is reported by `waypost.close()` instead.
  */
 export function reportLossOnClose(
   documents: OpenDocuments,

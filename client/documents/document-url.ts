@@ -13,7 +13,7 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 const FRAGMENT_PREFIX = '#waypost='
 /** Longer names are shortened, to keep invite URLs easy to send. */
 const NAME_LENGTH_MAX = 128
-/** An invitation begins with the document's id and its own seed, which the name follows. */
+/** An invitation consists of the document's id, the invitation's seed, and then the name. */
 const ID_AND_SEED_BYTES = 2 * SIZES.hash
 
 export interface DocumentUrl {

@@ -1,6 +1,10 @@
-// An early document is one that a page has opened from its storage before the client has started.
-// It stores the user's edits, until a replica takes over its Y.Doc, its device log and its
-// presence.
+// An *early document* is one that a page has opened from its storage before the client has started,
+// so that the user can see and edit it at once. early-documents.ts creates it, and early-handle.ts
+// shows it to the application.
+//
+// It stores the user's edits until the client is ready to take over its Y.Doc, its stored log and
+// its presence. The client calls `hold`, `moveTo` and `handOver`, in that order. If the client is
+// refused or the user signs out first, `end` is called instead.
 //
 // Nothing is verified here, because the device stores only what it has verified.
 //
@@ -66,7 +70,7 @@ export class EarlyDocument {
   readonly device: DeviceLog
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
-  /** Only an open one stores edits. */
+  /** Edits are stored only while the state is `open`. */
   state: 'open' | 'handed-over' | 'ended' = 'open'
   readonly #storage: EarlyStorage
   /** Tells us when another tab discards the document's unsent edits. */
@@ -123,13 +127,13 @@ export class EarlyDocument {
     return this.state === 'handed-over' && this.#document?.released !== undefined
   }
 
-  /** Counts a handle, or a replica that is loading. It must call `release()`. */
+  /** Registers a holder (a handle, or a replica that is loading), which must call `release()`. */
   retain(): this {
     this.#holderCount++
     return this
   }
 
-  /** Rejects if the last handle leaves an edit behind that exists only in memory. */
+  /** Unregisters a holder. Rejects if it was the last one, and an edit exists only in memory. */
   async release(): Promise<void> {
     this.#holderCount--
 
@@ -153,21 +157,24 @@ export class EarlyDocument {
   }
 
   /**
-   * Keeps the client's document, which is about to adopt this one, open while this one has handles.
-   * Another caller may open and close it before they have attached.
+   * Opens a placeholder handle on the client's document, which is about to adopt this one. The
+   * early handles attach to that document only later. Without the placeholder, another caller could
+   * open and close it in between, which would shut it down while they are still in use.
    */
   hold(document: Shared<DocumentEvents>): void {
     this.#document = document
     this.#placeholder = new OpenHandle(document)
   }
 
-  /** Stores further edits through the client, while the replica is being prepared. */
+  /** Switches to the client's storage connection and closes ours, while the replica is loading. */
   async moveTo(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
     await this.device.moveTo(client)
     await this.#storage.close()
   }
 
-  /** The replica must listen for edits from this very moment. */
+  /**
+   * Stops storing edits. The replica must start listening synchronously, or edits would be lost.
+   */
   handOver(): void {
     this.#stop('handed-over')
   }

@@ -1,5 +1,7 @@
-// Keeps track of the documents that a page has opened before its client has started, so that all
-// handles of a document share one Y.Doc, whether they are opened before or afterwards.
+// Keeps track of *early documents*, which a page has opened from storage before its client has
+// started. early-handle.ts opens them with `openEarlyDocument`, and the client takes them over with
+// `claimEarlyDocument`. So all handles of a document share one Y.Doc, whether they are opened
+// before or after the client starts.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { oncePer, type Waypost } from '../core/index.ts'
@@ -23,12 +25,16 @@ const earlyDocumentsByClient = new WeakMap<Waypost, EarlyDocuments>()
 
 const getEarlyDocuments = oncePer((connecting: Promise<Waypost>) => {
   const documents: EarlyDocuments = { byId: new Map(), claimed: new Set() }
-  // The callers of `openDocument()` get the error.
+  // A failure to connect is ignored here, because the callers of `openDocument()` get that error.
   connecting.then((waypost) => earlyDocumentsByClient.set(waypost, documents)).catch(() => {})
   return documents
 })
 
-/** The client calls this before it reads a document from storage, and must release the result. */
+/**
+ * The client calls this before it reads a document from storage. Returns the early document to take
+ * over, if there is one, which the caller must release. From now on, this document can no longer be
+ * opened early.
+ */
 export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument | undefined {
   const documents = earlyDocumentsByClient.get(waypost)
   const early = documents?.byId.get(id)
@@ -92,7 +98,10 @@ async function readIfAllowed(
   }
 }
 
-/** While we wait for the login, another tab may discard edits that are part of this content. */
+/**
+ * Waits until we know that the current user may see this storage. Resolves to false if not, or if
+ * another tab has meanwhile discarded unsent edits, which the content that we read may include.
+ */
 async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<boolean> {
   let isDiscarded = false
   const discards = openDiscardChannel(storage.network, storage.identityId, id)
@@ -105,7 +114,10 @@ async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<bo
   return isAllowed && !isDiscarded
 }
 
-/** A shortcut leads from the arguments of `openDocument()` to the id that they had last time. */
+/**
+ * Reads the document's stored content. Its id comes from a *shortcut*, a record of which document
+ * the same arguments of `openDocument()` led to last time.
+ */
 async function findContent(
   storage: EarlyStorage,
   shortcut: Shortcut,

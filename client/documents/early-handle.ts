@@ -1,5 +1,7 @@
-// Opens a document for a client that is still connecting. The application's handle shows the early
-// document (early-document.ts) at first, and follows an ordinary handle once the client has one.
+// Implements `openDocument()` for a client that is still connecting. If this device has a stored
+// copy, the application at once gets an `EarlyHandle`, which shows that copy (the *early document*,
+// early-document.ts). When the client has started, the handle opens the same document in the
+// ordinary way, and from then on mirrors the state and events of that ordinary handle.
 
 import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -31,7 +33,8 @@ export async function openWhileConnecting(
   const { password } = checkSettings(options, target.url)
   const { timeoutMs, signal, presence, ...settings } = options
 
-  // The application's own Y.Doc may have content and observers, which only a replica can handle.
+  // A Y.Doc that the application supplies may already have content and observers, which an early
+  // document cannot handle. Such a call waits for the client.
   const { result: early, rest } = await waitWithin('openDocument', options, async (ended) => {
     const found = options.doc
       ? undefined
@@ -127,7 +130,8 @@ class EarlyHandle implements DocumentSource {
   }
 
   async #followClientHandle(document: SharedDocument): Promise<ClientDocument> {
-    // The client uses another Y.Doc if the early document has ended, or the name leads elsewhere.
+    // Normally the client has adopted our Y.Doc. It has another one if the early document ended
+    // first, or if the name now leads to a different document. This handle then fails.
     const isSameDoc = document.doc === this.#early.doc
     if (this.#handle.signal.aborted || !isSameDoc) {
       await document.close()
@@ -210,7 +214,8 @@ class EarlyHandle implements DocumentSource {
   }
 
   async #release(): Promise<void> {
-    // The early document goes first, because only a document's last handle reports lost edits.
+    // Only the last handle to close on a document reports lost edits. The early document holds a
+    // placeholder handle, so we release it first, which leaves `#clientHandle` as the last.
     await Promise.all([this.#early.release(), this.#clientHandle?.close()]).finally(
       this.#stopWatchingEarly,
     )

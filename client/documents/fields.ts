@@ -1,7 +1,9 @@
-// A shared map in which each key has one winning value.
+// Implements `fields()`, a key-value view of a Y.Map that lets the application choose how
+// concurrent writes to the same key are resolved.
 //
-// Writing to a key deletes all versions that the writer has seen, and adds a new version. Versions
-// that exist side by side were therefore written concurrently, and only those are compared, using a
+// Each writer stores its *version* of a key in a separate entry of the Y.Map, called a *slot*.
+// Writing to a key deletes all versions that the writer has seen, and adds a new one. Versions that
+// exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
 
 import type { Map as YMap } from 'yjs'
@@ -113,7 +115,10 @@ function findSlots(map: YMap<Version>, key: string): string[] {
   return [...map.keys()].filter((slot) => toKey(slot) === key)
 }
 
-/** Returns a key's values, newest first. The slots break a tie in the same way on every device. */
+/**
+ * Returns a key's values, newest first. Sorting the slots first makes every device order equal
+ * timestamps in the same way.
+ */
 function readValues<T>(map: YMap<Version>, key: string): T[] {
   const slots = findSlots(map, key).sort()
   const versions = slots.map((slot) => map.get(slot) as Version).sort(newestFirst)

@@ -1,7 +1,7 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 //
-// A page shows its stored documents with this file's static imports alone, so they must not include
-// the core.
+// A page should show its stored documents before the client's core has been downloaded. This file's
+// static imports are enough for that, and must never include the core.
 //
 // Each call therefore loads its code (calls.ts) on demand. `waitWithin` counts that against the
 // call's timeout, and returns the options with the time that is left.

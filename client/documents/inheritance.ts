@@ -1,5 +1,6 @@
-// Copies the catalogues of an identity's predecessors into its own. Each device does that once,
-// because its copy of an old catalogue may list documents that no other device knows.
+// Copies the catalogues of an identity's predecessors into its own. catalogue.ts calls this when it
+// reads a synced catalogue. Each device makes the copy once, because its version of an old
+// catalogue may list documents that no other device knows.
 //
 // The *catalogue* is the private document that lists all of the user's other documents. A
 // *predecessor* is an identity that the user has replaced, for example after a theft. The map
@@ -21,8 +22,9 @@ import { MARK, SUCCESSOR } from './storage-keys.ts'
 export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
   const { host } = documents
 
-  // Without a user directory, this is how a new device learns that it must look names up in the
-  // catalogue.
+  // Inherited documents keep their old ids, so their names must be looked up in the catalogue. This
+  // mark tells `ownAccess` in calls.ts to do so. Without a user directory, a new device has no
+  // other way to learn that its identity has replaced another.
   const successorKey = SUCCESSOR + host.self.id
   const isInherited = doc.getMap('flags').has('isInherited')
   if (isInherited && !(await host.storage.get(successorKey))) {

@@ -1,5 +1,6 @@
-// One connection to a document's log at the edge. It turns the socket's frames into requests with
-// responses, and transfers large blobs in parts.
+// One connection to a document's *log*, the sequence of encrypted edits that the edge stores.
+// log-sync.ts creates one for each attempt to connect. It turns the socket's frames into requests
+// with responses, and transfers large blobs in parts.
 //
 // The edge sends the log in *pages*, and a *seq* numbers its entries. A *blob* is an edit or a
 // snapshot that is too large for an entry. At most one request is in flight at a time.
@@ -58,7 +59,11 @@ interface AppendOptions {
 export class LogConnection {
   isOpen = true
   downloadedParts = 0
-  /** Pages are read some time after they arrive. These counts relate them to the responses. */
+  /**
+   * A response is handled as soon as it arrives, but pages wait in a queue until log-sync.ts reads
+   * them. These counts tell whether it has read all pages that arrived before a response. The
+   * response `stale` means that a request was based on an outdated state of the document.
+   */
   readonly pages = {
     received: 0,
     read: 0,

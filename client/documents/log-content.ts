@@ -1,5 +1,6 @@
-// Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and
-// checkpoints that we send to the edge.
+// Does the cryptography for log-sync.ts. It verifies and decrypts the *pages* (batches of log
+// entries) that the edge sends, and adds them to this device's copy as *rows*. It also builds the
+// signed entries and checkpoints that we send to the edge.
 //
 // A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
 // author has been removed, and the removal did not list it as still valid. An update is *harmful*
@@ -42,7 +43,10 @@ export class LogContent {
   readonly #hash: Hash
   readonly #membership: Membership
   readonly #device: DeviceLog
-  /** The blob that this client last uploaded, until its entry comes back in a page. */
+  /**
+   * The plaintext of the last large edit or checkpoint that we uploaded. When its entry comes back
+   * in a page, we use this instead of downloading it again.
+   */
   #uploaded: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
 
   constructor(hash: Hash, membership: Membership, device: DeviceLog) {
@@ -68,6 +72,7 @@ export class LogContent {
     let highest = 0
 
     for (const { source } of this.#device.rows) {
+      // `until` is the version of the list of members at which the signer's membership ends.
       const isByCurrentMember = (slots[source.signer]?.until ?? 0) > version
       if (isByCurrentMember) {
         highest = Math.max(highest, source.schema)
@@ -184,16 +189,18 @@ export class LogContent {
     const hash = await this.#hash.sha256(sealed)
     const body = blobBody({ hash, length: sealed.length }, position)
 
-    // A schema counts only while its signer is a member. The application's server is never removed,
-    // so a writer's schema would become permanent if the server signed it.
+    // A checkpoint normally carries the log's highest schema. A schema counts only while its signer
+    // is a member, so removing a malicious writer undoes it. The application's server is never
+    // removed, so it signs with 0, or it would make that writer's schema permanent.
     const schema = this.#membership.isServer ? 0 : this.schema
     const entry = await this.#membership.sign('checkpoint', body, { schema })
     return { entry, sealed, update }
   }
 
   /**
-   * Downloads the newest version that the edge had stored by this date. Entries of members who have
-   * been removed since then count, because a removal retains only entries of the current log.
+   * Downloads the newest version that the edge had stored by this date. No entry is treated as void
+   * here. A removal lists only entries of the current log as still valid, so the older work of a
+   * removed member would otherwise be missing.
    */
   async readVersion(connection: LogConnection, dateMs: number): Promise<StoredVersion> {
     const updates: Uint8Array[] = []
@@ -244,8 +251,9 @@ export class LogContent {
       return { ...row, update: NO_BYTES }
     }
 
-    // The device is about to delete whatever the checkpoint contains. If that turned out to be
-    // harmful only afterwards, the device would have no copy left.
+    // Accepting a checkpoint deletes the rows and pending updates that it contains. If it turned
+    // out to be harmful only afterwards, that content would be lost. So we first test it on a
+    // scratch Y.Doc, unless we made it ourselves or have nothing to lose.
     const ownUpdate = this.#uploaded?.update
     const update = await this.#decrypt(connection, seq, entry)
     const hasContentToLose = rows.length + pending.size > 0

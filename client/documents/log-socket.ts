@@ -1,4 +1,6 @@
-// Opens the socket to a document's log, and reports its frames and failures to a listener.
+// Opens the WebSocket over which a document syncs with the edge, and reports its frames and
+// failures to a listener (log-sync.ts). The first request travels in the handshake as a
+// subprotocol, which saves a round trip.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'

@@ -1,4 +1,6 @@
-// Keeps the device's log in sync with the edge's.
+// Keeps this device's copy of a document's *log* (its sequence of encrypted edits) in sync with the
+// edge's. Each replica (replica.ts) has one `LogSync`. The edge sends the log in batches called
+// *pages*, and an update is *pending* until we have seen it in one of them.
 //
 // After connecting, the client reads pages until it has the whole log, and uploads any roster
 // entries that the edge lacks. From then on it appends pending updates in batches, carries out
@@ -48,7 +50,7 @@ import type { LogSocket, LogSyncOptions, Refusal, RosterTask } from './sync-type
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
 
-/** A call of `sync()` that is waiting. */
+/** A call of `sync()` that has not resolved yet. */
 interface SyncRequest {
   /** The edits that were pending at the time of the call, and those that the log has lost since. */
   readonly edits: Coverage
@@ -62,7 +64,10 @@ class UnwantedCheckpoint extends Error {}
 
 /** The pause before reconnecting, after a task has ended the connection without a problem. */
 const RESTART_MS = 1_000
-/** How often in a row the server may fail to supply another key of a room, before we pause. */
+/**
+ * A room's document gets its key from the application's server. If the server returns the key that
+ * the edge has just denied this many times in a row, we pause before asking again.
+ */
 const RENEWALS_MAX = 4
 /**
  * How long a client waits after the edge has refused its checkpoint, because merging is expensive.
@@ -102,8 +107,9 @@ export class LogSync {
   /** True while this client authenticates with its invitation instead of its own key. */
   #usesInvitation = false
   /**
-   * The edge's denials of this connection. After each one we try the key of a former identity, and
-   * finally our own again.
+   * The reasons for which the edge has denied our access keys on this connection. Their number
+   * selects the next key to try: our own comes first, then that of each identity that this one has
+   * replaced, and finally our own again.
    */
   #denials: (Denial | undefined)[] = []
   /** How often we have asked for a room's key since we got a new one, or the edge accepted ours. */
@@ -113,7 +119,10 @@ export class LogSync {
   /** Why the edge refused our last edit. */
   #writeProblem: DocumentProblem | undefined
   #checkpointRetryAtMs = 0
-  /** The checkpoint that the edge wants to have replaced, which an opaque log cannot do alone. */
+  /**
+   * The seq of the checkpoint that the edge has asked us to replace. Only an opaque log sets it,
+   * because it cannot build a checkpoint itself. Its reader does, after `takeCheckpointRequest`.
+   */
   #requestedBase: number | undefined
   /**
    * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's
@@ -148,8 +157,8 @@ export class LogSync {
   }
 
   /**
-   * The problem, unless it rests only on this device's copy. A stored role, for example, may have
-   * changed since the last connection.
+   * Like `problem`, but while we are not synced it leaves out problems that we infer from stored
+   * data. A stored role, for example, may have changed since the last connection.
    */
   get confirmedProblem(): DocumentProblem | undefined {
     return this.isSynced ? this.problem : this.#readProblem
@@ -299,7 +308,9 @@ export class LogSync {
     return result === 'ok'
   }
 
-  /** Returns true once for each time that the edge has asked for a checkpoint of an opaque log. */
+  /**
+   * Returns true, once per request, if the edge has asked for a new checkpoint of an opaque log.
+   */
   takeCheckpointRequest(): boolean {
     const { device, time } = this.#options
     const isRequested = this.#requestedBase === device.base && this.checkpointWritten === undefined
@@ -322,7 +333,8 @@ export class LogSync {
    * pending now in the log. It keeps trying, across connections, until the signal aborts.
    */
   async sync(signal: AbortSignal): Promise<void> {
-    // The caller may be an observer, which Yjs runs before it reports the edit to us.
+    // The caller may be a Yjs observer, which runs before Yjs reports the edit to us. Waiting for a
+    // microtask makes sure that this edit is pending, and so is covered by the call.
     await Promise.resolve()
 
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -393,7 +405,9 @@ export class LogSync {
 
   get #dueAtMs(): number {
     const { appends, time, schema } = this.#options
-    // Only our own entry tells the members with an older data model to stop writing.
+    // Members learn of a newer data model only from the `schema` of a log entry. If ours is newer
+    // than any in the log, we must append an entry ourselves, instead of leaving our edits to
+    // another writer, so that outdated members stop writing.
     const needsOwnEntry = schema > 0 && schema > this.#content.schema
     return appends.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
   }
@@ -457,7 +471,8 @@ export class LogSync {
       this.#isCurrent = false
     }
 
-    // Our roster must reach the edge's version, and then be the same chain.
+    // First catch up with the edge's roster, asking for more pages if necessary. Then check that
+    // both have the same hash at that version, which proves that they have the same entries.
     if (!(await membership.add(page.roster))) {
       throw this.#rosterFailure('unverified')
     }
@@ -557,7 +572,11 @@ export class LogSync {
     await this.#sendDueChanges(connection)
   }
 
-  /** A deleted document still moves to a new identity, which may want to undelete it. */
+  /**
+   * Handles a page of a deleted document. If a former identity of this user is a member, we still
+   * take its place, so that the new identity can undelete the document later. Then we undelete it
+   * if that was requested, and otherwise stop syncing.
+   */
   async #readDeleted(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership } = this.#options
 
@@ -593,7 +612,8 @@ export class LogSync {
       this.#addPendingEdits(this.#syncRequests)
     }
 
-    // Another writer may have stored the edits that the edge refused to take from us.
+    // If no edit is waiting for our next entry, the last refusal no longer matters. That happens
+    // when another writer has appended the edits that the edge refused to take from us.
     if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs !== IN_NEXT_ENTRY)) {
       this.#writeProblem = undefined
     }
@@ -625,7 +645,10 @@ export class LogSync {
     connection.send(this.readFrame)
   }
 
-  /** Always ends the connection, because the edge has admitted it for the former identity. */
+  /**
+   * Appends the entry that moves a former identity's membership to this one. It always throws to
+   * end the connection, because the edge admitted that connection with the former identity's key.
+   */
   async #takeOver(connection: LogConnection, page: LogPage, entry: LogEntry): Promise<never> {
     await this.#uploadRoster(connection, page.version)
     const result = await connection.append(entry)
@@ -682,9 +705,10 @@ export class LogSync {
   }
 
   /**
-   * Gets the current key of a room's document, and reads on over the same socket. If the edge's
-   * roster is older than ours, it is the edge that is out of date. `edgeVersion` is undefined if
-   * the edge has only objected to our role.
+   * Called when our key for a room's document is denied or outdated. Fetches the current key from
+   * the application's server, and continues reading on the same socket. But if the edge's roster is
+   * older than ours, the edge is out of date rather than our key, and a writer uploads the missing
+   * entries instead. `edgeVersion` is undefined if the edge has only objected to our role.
    */
   async #renewGroup(
     connection: LogConnection,
@@ -727,7 +751,8 @@ export class LogSync {
 
     connection.check()
 
-    // Any number of rotations can follow each other, so a new key is always worth trying.
+    // If the server gave us a different key, we always try it, because keys may be rotated many
+    // times in a row. Only getting the denied key again counts towards the limit.
     if (!equalBytes(membership.self.id, deniedId)) {
       this.#keyRequestCount = 0
     } else if (this.#keyRequestCount % RENEWALS_MAX === 0) {
@@ -844,14 +869,19 @@ export class LogSync {
     }
   }
 
-  /** The edge holds one upload for each client, and a large edit needs one. */
+  /**
+   * The edge keeps only one unfinished upload for each client. An edit that may be too large for a
+   * single frame would need an upload, and so would discard the checkpoint that we are uploading.
+   */
   #wouldDisplaceCheckpoint(edit: Uint8Array): boolean {
     return this.checkpointWritten !== undefined && edit.length > CHUNK_BYTES / 2
   }
 
   /**
-   * Resolves the calls of `sync()` whose edits are in the log. Each also needs an answer that the
-   * edge sent after the call, and all pages before it. Reading the last of those calls this again.
+   * Resolves the calls of `sync()` whose edits are in the log. A call also promises that we have
+   * everything that the edge had at the time. So it waits for a response to a request that we sent
+   * after the call (a barrier, if there was no other), and until we have read all pages that came
+   * before that response. Reading those pages leads here again.
    */
   async #finishSyncRequests(connection: LogConnection): Promise<void> {
     const requests = [...this.#syncRequests].filter((request) => this.#isLogged(request))
@@ -869,7 +899,9 @@ export class LogSync {
 
   #isLogged({ edits }: SyncRequest): boolean {
     const { device } = this.#options
-    // The first test spares a client that only reads from computing the log's coverage.
+    // Computing the log's coverage is expensive, so we skip it when nothing is pending. A frozen
+    // log has discarded its pending updates, so there an empty list does not mean that they were
+    // logged.
     return (device.pending.size === 0 && !device.isFrozen) || device.coverage.contains(edits)
   }
 
@@ -897,8 +929,9 @@ export class LogSync {
       membership.invitation = undefined
     }
 
-    // A member could show us a `leave` that the edge never gets, and its removal would then seem to
-    // be done.
+    // The application's changes wait until the edge has confirmed our whole roster. Otherwise a
+    // member could send us a `leave` entry that the edge never gets. Removing that member would
+    // then seem unnecessary, and the call would succeed without effect.
     if (!membership.isConfirmed) {
       return false
     }
@@ -938,7 +971,10 @@ export class LogSync {
     })
   }
 
-  /** Each step is a task of its own, so that edits never wait for more than one part. */
+  /**
+   * Builds and uploads a checkpoint. Each step is a separate task in the queue, so that edits never
+   * wait for more than one part of the upload. It stops once the checkpoint is no longer needed.
+   */
   async #writeCheckpoint(
     connection: LogConnection,
     base: number,

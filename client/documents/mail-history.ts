@@ -1,8 +1,9 @@
-// The history of a mail channel, which is kept in one of the user's private documents.
+// Implements `openMailHistory()`, which keeps the messages of a mail channel in one of the user's
+// private documents, so that they are the same on all of the user's devices.
 //
-// All of the user's devices receive a message and store it under the same key, so it is stored
-// once. What changes later is kept in maps of its own, where a device that stores it late cannot
-// undo it.
+// Each device receives its own copy of a message, and stores it under the same key, so the history
+// has it only once. A message's state and its deletion are kept in separate maps. Otherwise a
+// device that receives the message late would overwrite them when it stores its copy.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -201,7 +202,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       return sendTo(options.to as User)
     }
 
-    // This user gets the message through the history, but only if it is sent to somebody else.
+    // The list may include this user, whose devices already get the message through the history. We
+    // skip this user, unless there is no other recipient.
     const others = recipients.filter(({ userId }) => userId !== this.#ownUserId)
     await sendToEach(others.length > 0 ? others : recipients, (user) => sendTo(user as User))
   }
@@ -259,7 +261,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       const encodedContent = encodeCbor([content], 'message')
       this.#store(key, { userId, isOwn, encodedContent, sentAtMs: sentAt.getTime() })
 
-      // Mail is deleted once its listener has finished.
+      // The inbox deletes a message once this listener has finished, so it must be saved by then.
       await this.#waitUntilSaved()
     })
 
@@ -292,7 +294,10 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
   }
 
-  /** Resolves when the edits so far would survive a crash, or when closing has taken them over. */
+  /**
+   * Resolves when the edits so far would survive a crash, or when the document starts to close,
+   * because closing saves them itself.
+   */
   async #waitUntilSaved(): Promise<void> {
     const document = this.#document
     const { promise, resolve } = Promise.withResolvers<void>()

@@ -1,5 +1,6 @@
-// Implements `document.members`: it names the user behind each member, and turns the application's
-// calls into changes of the roster.
+// Implements `document.members`. It looks up the user behind each member, and turns the
+// application's calls into changes of the roster. Each change is a `build` function that returns
+// the next roster entry, and log-sync.ts calls it again until nothing is left to change.
 //
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
 // *share* puts the document into the list of a user who has been added.
@@ -108,7 +109,7 @@ export class MemberList implements DocumentMembers {
     })
   }
 
-  /** The directory, if this client's edge can have one. */
+  /** Access to the user directory, or undefined if this client has no logins. */
   get #directory(): Promise<Sharing> | undefined {
     const hasUsers = this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
     return hasUsers ? this.#sharing?.() : undefined
@@ -173,7 +174,8 @@ export class MemberList implements DocumentMembers {
         membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
       await this.#changeRoster('add', build, limits)
 
-      // A member that has moved to another key needs no share.
+      // The result says whether to send a share. If the member has since moved to another key, this
+      // identity is not in the roster and gets none.
       return membership.roster.find(identity.id) !== undefined
     }
 
@@ -269,8 +271,8 @@ export class MemberList implements DocumentMembers {
   }
 
   /**
-   * Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss
-   * it.
+   * Takes the document out of the list of a user who was added to it. A failure is only reported,
+   * because a leftover share grants no access, and its recipient can dismiss it.
    */
   async withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
     if (!isAdded) {

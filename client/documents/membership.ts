@@ -1,13 +1,16 @@
 // This client's membership in a document: the verified roster, the keys it can decrypt, and the
-// roster entries it signs.
+// roster entries it signs. This class does no networking. log-sync.ts feeds it the entries that
+// arrive, and uploads the ones that it builds.
 //
 // Only the edge decides the order of roster entries. A member could sign two entries for the same
 // version and give one of them to a peer, so an entry from a peer is provisional until the edge
 // confirms it. A removal is final immediately, because only an admin can sign one.
 //
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each.
-// Each removal starts an *epoch* with new keys, and an *envelope* holds those for one slot. A
-// *former* identity is one that this user has replaced.
+// Its *version* is its number of entries. Each removal *rotates* the keys, which starts a new
+// *epoch*, and an *envelope* holds an epoch's keys, encrypted for one slot. A *former* identity is
+// one that this user has replaced. In a room's document, all users with the same role share one
+// slot, called a *group*.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -107,7 +110,9 @@ export class Membership {
     return this.roster.find(this.self.id)
   }
 
-  /** A group's user keeps its role while it waits for the next key. */
+  /**
+   * A rotation ends a group's slot. Its users keep the group's role while they fetch the next key.
+   */
   get role(): DocumentRole | undefined {
     return this.group?.role ?? this.slot?.role
   }
@@ -138,15 +143,18 @@ export class Membership {
     return this.epochs[this.roster.epoch]
   }
 
-  /** Unused invitations count, so that live edits are already signed when their holder arrives. */
+  /**
+   * True if anyone has the role `read`. Live edits then need a signature, because readers cannot
+   * check the MAC. Unused invitations count, so that edits are already signed when the guest joins.
+   */
   get hasReaders(): boolean {
     return this.roster.active.some(({ role }) => role === 'read')
   }
 
   /**
-   * True if this is an admin whose former identity, which may have been stolen, still has the
-   * current keys. It must send no edit until it has rotated them, or an edge that helps the thief
-   * would only have to refuse the rotation.
+   * True if this is an admin whose former identity, which may have been stolen, still knows the
+   * current keys. This client must send no edits until it has rotated them. Otherwise an edge that
+   * helps the thief could refuse the rotation, and let the thief go on reading.
    */
   get mustRotate(): boolean {
     const { roster, slot, former } = this
@@ -354,9 +362,11 @@ export class Membership {
   }
 
   /**
-   * Adds an identity by its published keys, or changes its role if it is already a member, under
-   * whichever keys it has moved to. The slots of the user's previous identities are only ever
-   * demoted, because a thief may hold them. Each entry changes one slot.
+   * Adds an identity by its published keys. If it is already a member, possibly under a newer key,
+   * this changes its role instead. `previousIds` are the user's earlier identities. A thief may
+   * hold those, so their slots can be demoted but are never promoted.
+   *
+   * An entry changes one slot, so the caller repeats the call until it resolves to undefined.
    */
   async addMember(
     identity: PublishedIdentity,
@@ -386,8 +396,9 @@ export class Membership {
       this.#checkCapacity()
     }
 
-    // A new member has no access key. The hash is random, because the roster refuses one that
-    // another member already has.
+    // A member's record has the hash of the *access key* with which it opens the socket. We do not
+    // know a new member's, so the edge admits it by its peer id. We fill the field with random
+    // bytes, because the roster refuses a hash that another member already has.
     const record = slotToChange ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     const envelopeHash = await this.#suite.hash.sha256(envelope)
@@ -554,9 +565,10 @@ export class Membership {
   }
 
   /**
-   * Returns the hashes of the departing members' log entries, which stay valid. Entries that would
-   * damage a Y.Doc are left out, so that devices that join later ignore them too. Without the
-   * content, we leave it to them to find those.
+   * A removal invalidates all log entries of the departing members, except those whose hashes it
+   * lists. This returns that list. Entries that would damage a Y.Doc are left out, so that devices
+   * that join later ignore them too. A roster-only log has no content to test, so it lists all
+   * entries, and each device has to detect the harmful ones itself.
    */
   #findRetainedHashes(remainingSlots: readonly number[]): Uint8Array[] {
     const device = this.#device

@@ -1,5 +1,7 @@
 // Tracks a client's open documents, and connects each replica to the client's storage, sockets and
-// links.
+// links. There is one `OpenDocuments` for each client. A document is opened in up to three steps:
+// `load` reads it from storage, `connect` starts syncing it with the edge, and `syncWithPeers` with
+// other tabs and peers. The background sync skips the last step.
 //
 // A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. The *roster* is
 // a document's signed list of members. The *catalogue* is the private document that lists all of
@@ -48,7 +50,10 @@ interface OpenDocument {
 export class OpenDocuments {
   readonly host: FeatureHost
   readonly notes: CatalogueNotes
-  /** The documents that were closed with unsaved edits, by id, until a `close()` has rejected. */
+  /**
+   * The error of each document that was closed with unsaved edits, by id. An entry stays until the
+   * handle's or the client's `close()` has reported it.
+   */
   readonly unreportedLosses = new Map<string, WaypostError>()
   onClosedWithUnsentEdits = () => {}
   /** Resolves when the erasures that have begun so far are over. */
@@ -175,7 +180,8 @@ export class OpenDocuments {
     this.#open.set(document, opened)
 
     if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
-      // The client's memory has kept the edits, so they get another chance.
+      // A temporary identity's storage lives in memory, so edits that were unsent when the document
+      // last closed counted as lost. We have just loaded them again, so they can still be sent.
       this.unreportedLosses.delete(document.id)
     }
 
@@ -187,7 +193,8 @@ export class OpenDocuments {
       replica.device.saveRole(document.role)
       replica.log.connect()
 
-      // A device that has a copy of a room's document can open it with an outdated key too.
+      // Opening need not wait for the edge if the stored roster lists us as a member. For a room's
+      // document any stored copy is enough, because our key may merely have been rotated.
       const { group, roster, slot } = replica.membership
       const usesRoomKey = group !== undefined
       const hasStoredCopy = roster.version > 0
@@ -264,7 +271,11 @@ export class OpenDocuments {
 
   // ---- the open documents -----------------------------------------------------------------------
 
-  /** Frees a Y.Doc that the application passes in again after its document has closed by itself. */
+  /**
+   * A document that has stopped syncing by itself keeps saving its Y.Doc's edits until it is
+   * closed. If the application passes that Y.Doc to `openDocument()` again, this closes the old
+   * document.
+   */
   async releaseDoc(doc: unknown): Promise<void> {
     for (const document of this.#open.keys()) {
       if (document.doc === doc && document.hasEnded) {
@@ -306,7 +317,8 @@ export class OpenDocuments {
       return
     }
 
-    // If the client has closed by itself, there is no call to reject.
+    // Without a `cause`, the application has called `close()`, which we can reject. Otherwise the
+    // client has closed by itself, and the loss can only be reported as an uncaught error.
     if (cause === undefined) {
       throw loss
     }

@@ -1,4 +1,5 @@
-// Opens a handle on a document whose id and keys are known, or about to be.
+// The second half of `openDocument()`. calls.ts derives the document's id and keys, and this file
+// loads the document, connects it, and returns a *handle*, the object that the application holds.
 //
 // A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. An *early*
 // document is one that the page has shown from storage before the client started. The *catalogue*
@@ -31,8 +32,8 @@ export interface FoundDocument {
 }
 
 /**
- * All handles on a document share it, so `create` runs for the first caller only, and `api` for
- * each.
+ * Opens a handle. All handles on the same document share one `SyncedDocument`, so `create` runs
+ * only for the first caller, while `api` runs for every caller.
  */
 export async function openFound(
   host: FeatureHost,
@@ -88,8 +89,8 @@ export async function openFound(
     api: async (document, handle) => {
       const { invitation } = (await found).access
 
-      // The caller that opened the document first may have had no invitation to a higher role, or
-      // no initial content.
+      // If the document was already open, `create` did not see this caller's arguments. So we apply
+      // its invitation, which may grant a higher role, and its initial content here.
       const isFirstCaller = document.doc === settings.doc
       if (invitation && !isFirstCaller) {
         document.acceptInvitation(invitation)
@@ -111,7 +112,10 @@ export async function openFound(
   return reportLossOnClose(OpenDocuments.of(host), opened)
 }
 
-/** `name` is undefined if the document was opened by its URL. The catalogue may then have it. */
+/**
+ * Gives the member list its access to the user directory, and to the document's name for invite
+ * URLs. If the document was opened by its URL, `name` is undefined and comes from the catalogue.
+ */
 function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?: string): void {
   const loadSharing = lazy(async () => {
     const { createSharing } = await loadCode(() => import('./sharing.ts'))
@@ -130,8 +134,8 @@ function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?
 }
 
 /**
- * Loads a document from this device. `recordInCatalogue` is called when it opens and when it
- * closes.
+ * Loads a document from this device's storage. The caller runs the returned `recordInCatalogue`
+ * when the document opens and again when it closes, to update its item in the catalogue.
  */
 async function load(
   host: FeatureHost,
@@ -153,7 +157,7 @@ async function load(
     initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, early, ...initialOption })
 
-  // The others must not see us without our initial presence.
+  // `identify` makes us visible to the others, so the initial presence has to be set before it.
   const { id, connectionId, userId } = host.waypost
   replica.presence.update(options.presence ?? {})
   replica.presence.identify({ id, connectionId, userId })

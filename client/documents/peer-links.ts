@@ -1,9 +1,13 @@
-// The transport for peer-sync.ts: a BroadcastChannel to other tabs, and links to other members.
+// The transport for peer-sync.ts, which syncs a document without the edge. It uses a
+// BroadcastChannel to reach other tabs, and links to reach other members. open-documents.ts creates
+// one `PeerLinks` for each open document. All documents share the same links, so each message
+// starts with a *tag* that identifies its document.
 //
-// A link only proves a peer's id. Everything else we know about the peer comes from the members'
-// room (member-room.ts). The room's name is derived from the document's key, so a peer that joins
-// the room of a password-protected document must know the password. A closed edge also reports each
-// peer's rights in that room. A room's document uses the application's room for this.
+// A link proves only a peer's id. Everything else that we know about the peer comes from the
+// *members' room*, which clients join while they have the document open (member-room.ts). Its name
+// is derived from the document's key, so a peer in the room of a password-protected document must
+// know the password. An edge with logins also reports each peer's rights in that room. A document
+// that belongs to one of the application's rooms uses that room instead.
 
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -23,7 +27,7 @@ import type { Replica } from './replica.ts'
 /** The members' room is named after the first 22 characters of the tag, which hold 132 bits. */
 const ROOM_NAME_LENGTH = 22
 
-/** The denied rights of a peer to whom nothing is denied. */
+/** Rights are expressed as a bit mask of what is denied, so a peer with all rights has 0. */
 const ALL_RIGHTS = 0
 
 export class PeerLinks {
@@ -147,7 +151,10 @@ export class PeerLinks {
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
-  /** The members' room does not name users, but this device may have looked the peer up. */
+  /**
+   * Describes a peer for the application. The application's room knows the peer's user id. The
+   * members' room does not, so we then use what this device has looked up, if anything.
+   */
   #describe({ id, connectionId }: Endpoint): Contact {
     const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
     return member?.id === id

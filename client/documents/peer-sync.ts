@@ -3,15 +3,17 @@
 // Two peers exchange Yjs state vectors, send each other what is missing, and then forward every new
 // update.
 //
-// The *roster* is the signed list of members, and an *epoch* numbers the document's keys.
+// The replica (replica.ts) owns this class, and peer-links.ts supplies its peers. The *roster* is
+// the document's signed list of members, and each change of its keys starts a new *epoch*.
 //
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an
 // update requires a writer's role and the `send` right, and presence requires the `presence`
 // right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
 // whose rights are not known (peer-links.ts decides that).
 //
-// The roster of a room's document lists groups instead of peers, so it cannot tell who is a writer.
-// There, an update is sealed like a live edit, which proves that its sender has the write key.
+// In a room's document, all users with the same role share one roster member, called a *group*, so
+// the roster cannot tell whether a peer is a writer. There, an update is encrypted in the format of
+// the live edits that the edge relays, which proves that its sender has the write key.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -252,7 +254,10 @@ export class PeerSync {
     }
   }
 
-  /** In a group, only the current keys count, because they are the only proof of membership. */
+  /**
+   * Returns the keys for a message of this epoch. In a room's document only the current keys are
+   * accepted, because knowing them is the only proof that the sender still has access.
+   */
   #findKeys(epoch: number): EpochKeys | undefined {
     const { group, epochs, keys } = this.#options.membership
     return group === undefined ? epochs[epoch] : keys
@@ -272,13 +277,15 @@ export class PeerSync {
 
   /** Applies the edge's rules for who may pass on a roster entry. */
   #mayPassOn(peer: SyncPeer, entry: LogEntry): boolean {
-    // A deletion erases this device's copy, so it must never be provisional.
+    // An entry from a peer is provisional until the edge confirms it. A deletion erases this
+    // device's copy, which cannot be undone, so we accept it only from the edge.
     if (entry.kind === 'delete') {
       return false
     }
 
-    // While we are connected, an admin's entry comes from the edge, which refuses those of a
-    // removed device. A removal that we took from such a device could not be discarded again.
+    // While we are connected, we take an admin's entries only from the edge (or our other tabs),
+    // because the edge refuses those of a device that the admin has removed. Such a device could
+    // otherwise send us a removal of members, which is final as soon as we accept it.
     if (needsSendRight(entry)) {
       const isOnlySource = this.#isOffline || peer.name === OTHER_TABS
       return isOnlySource && hasRight(peer, 'send')
@@ -295,7 +302,10 @@ export class PeerSync {
     return this.#options.dateMs() <= expiresAtMs
   }
 
-  /** The peers that have the document open, and that the edge does not connect us with. */
+  /**
+   * The peers to which we forward updates. They have the document open, and either are our other
+   * tabs, or cannot be reached through the edge because one of us is disconnected from it.
+   */
   get #receivers(): SyncPeer[] {
     const receivers: SyncPeer[] = []
     for (const [peer, { version, isOffline }] of this.#peers) {
@@ -309,9 +319,12 @@ export class PeerSync {
   }
 
   /**
-   * The users of a password or of a group are not listed in the roster. Knowing the key is
-   * their proof of membership. An invitation has no role until it is used, or its holder could link
-   * with the invitation's key, and so take part unlisted and after the expiry.
+   * Returns a peer's role, or undefined if we must not sync with it.
+   *
+   * The users of a password or of a group are not listed in the roster. They count as writers here,
+   * and the keys that they encrypt with prove their access. An unused invitation has no role.
+   * Otherwise its holder could connect with the invitation's key, and take part without being
+   * listed as a member, even after the invitation has expired.
    */
   #findRole({ name, id, denied }: SyncPeer) {
     if (denied() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {

@@ -1,4 +1,6 @@
-// Sends a document's presence, and works out who has sent the states that arrive.
+// Sends this client's presence in a document, and works out who has sent each *state* (an encoded
+// presence) that arrives. replica.ts does the encryption and the transport, and presence.ts keeps
+// the list of peers that the application sees.
 //
 // The edge names the peer, the tab and the user behind each socket, as it does in a room. A link
 // proves its peer's id by itself. The sender's id is also part of a state's encryption, so the edge
@@ -133,7 +135,10 @@ export class PresenceSync {
     }
   }
 
-  /** Says goodbye, because a link outlasts the document. */
+  /**
+   * Sends an empty state, which tells the others that we have left. A link stays open after the
+   * document closes, so linked peers would not notice otherwise.
+   */
   close(): void {
     const { self } = this.#presence
     this.#stopListening()

@@ -1,5 +1,6 @@
-// Who has a document open, and with what presence. The application sees the same peers and events
-// as in a room, but the states travel with the document's key, so only its members can see them.
+// Keeps this client's presence in a document, and the list of peers who have the document open.
+// presence-sync.ts feeds it. The application sees the same peers and events as in a room, but each
+// *state* (an encoded presence) is encrypted with the document's key, so only members can see it.
 //
 // A state reaches us by a route: a socket at the edge, or a link to a peer. The route proves who
 // sent it, so a member can change no presence but its own. There are no timers: a peer is listed
@@ -90,7 +91,7 @@ export class DocumentPresence {
   receive(route: Route, { sender, state, presence }: ReceivedPresence): void {
     const key = `${sender.id} ${sender.connectionId}`
 
-    // One route carries one peer, even if the edge names another sender for it.
+    // A route carries only one peer. If it now names a different sender, the previous one loses it.
     if (this.#byRoute.get(route)?.key !== key) {
       this.removeRoute(route)
     }

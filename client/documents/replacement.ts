@@ -1,8 +1,10 @@
-// Keeps a user's documents when the user's identity is replaced.
+// Keeps a user's documents when the user's identity is replaced. `moveAll` runs during the
+// replacement, and `inheritedAccess` whenever the new identity opens a document by name.
 //
 // To move a document, we open it with the new keys and with the old ones as `former`, which makes
-// log-sync.ts append a `replace` entry. The document keeps its id, which the new identity cannot
-// derive from the name. So a replaced identity finds its names in the catalogue.
+// log-sync.ts append an entry that transfers the membership. The document keeps its id, which was
+// derived from the old identity and the name. The new identity cannot derive that id, so it looks
+// the name up in the catalogue.
 //
 // The *catalogue* is the private document that lists all of the user's other documents. A *share*
 // announces a document that another user has added this one to, and that is still unopened.
@@ -51,7 +53,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const catalogue = await readCatalogue(documents, STEP_TIMEOUT_MS)
   const { sync } = catalogue
 
-  // A thief may have taken the catalogue itself. We then go on with this device's copy.
+  // We need an answer from the edge, but a refusal will do. A thief with the old identity may have
+  // locked us out of the catalogue, and we then go on with this device's copy.
   const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
   if (!hasEdgeAnswered) {
     throw notSyncedError()
@@ -60,7 +63,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const { lost, unrotated } = await moveInParallel(documents, listDocumentsToMove(catalogue), next)
   updateCatalogue(documents, catalogue, lost)
 
-  // The new identity's first read copies the old catalogue, and its second saves that at the edge.
+  // The caller runs this with a client of the new identity. Its first read of the catalogue copies
+  // the old one (inheritance.ts), and the second uploads the result to the edge.
   const finish = async (successor: Waypost) => {
     const inheriting = OpenDocuments.of(getFeatureHost(successor, 'documents'))
     await readCatalogue(inheriting, STEP_TIMEOUT_MS)
@@ -76,8 +80,9 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
 }
 
 /**
- * Returns a stack, so the last document moves first. Anyone can send the user a share, so shares
- * lie at the bottom, where they cannot use up the quota that the other documents need.
+ * Returns the documents as a stack, so the last one moves first. Anyone can send the user a share,
+ * so unopened documents are at the bottom. They move last, and cannot use up the edge's quota
+ * before the user's own documents have moved.
  */
 function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const { items, recentlyDeleted, unopened } = catalogue
@@ -114,8 +119,9 @@ async function moveInParallel(
     }
   }
 
-  // After a failure, the other workers finish their current document, so that nothing moves once
-  // the call has rejected.
+  // A worker that fails empties the stack, so the others stop after their current document. We wait
+  // for all of them before `Promise.all` rethrows, so that nothing moves once the call has
+  // rejected.
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () =>
     work().finally(() => stack.splice(0)),
   )
@@ -157,9 +163,12 @@ function updateCatalogue(
 type MoveOutcome = 'moved' | 'unrotated' | 'lost'
 
 /**
- * Resolves to `lost` if the document refuses the move. Rejects if the edge is the obstacle, except
- * for an unopened share, with which a stranger could otherwise block the replacement. We do not
- * rotate a share's keys either, because that would download its content.
+ * Moves one document to the new identity. Resolves to `lost` if that can never succeed, for example
+ * because the user has been removed. A temporary failure, such as an outage, rejects.
+ *
+ * An unopened share counts as `lost` after any failure, or a stranger could block the replacement
+ * by sharing a document that cannot move. We do not wait for its keys to be rotated either, because
+ * that would download its content.
  */
 async function move(
   documents: OpenDocuments,
@@ -191,7 +200,8 @@ async function move(
     } else if (hasMoved() && !willRotate) {
       resolve('unrotated')
     } else if (log.refusal?.isBan) {
-      // A thief can get the identity banned, which must not make us give its documents up.
+      // A thief can get the old identity banned. That says nothing about the document, so we fail
+      // the replacement instead of giving the document up as lost.
       reject(log.refusal.error)
     } else if (log.problem === 'quota') {
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
@@ -243,8 +253,10 @@ export async function inheritedAccess(
   )
 
   if (!hasSyncedNames) {
-    // Deriving the id without the inherited names would show the user an empty document in place of
-    // the real one. A note in the user directory says that a replacement has moved documents.
+    // Until this device has synced the inherited names once, we fail rather than guess. Falling
+    // back on `own` would show the user an empty document in place of the real one. If the user's
+    // record in the directory has a `note`, a replacement has moved documents, and the catalogue
+    // must already contain the inherited ones.
     const isExpected = (await getUsers(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (isExpected && !isInherited)) {
       throw notSyncedError(sync?.error)

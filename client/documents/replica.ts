@@ -1,5 +1,7 @@
-// Connects a Y.Doc to the log on this device, to the edge, and to peers. It uses no platform APIs,
-// so it also runs in the simulator.
+// A *replica* connects a Y.Doc to this device's storage (`device`), to the edge (`log`), and to
+// other tabs and peers (`peers`). The document's *log* is the sequence of encrypted edits that the
+// edge stores. open-documents.ts creates replicas, and supplies all platform APIs as `ports`, so
+// this class also runs in the simulator.
 //
 // A local edit takes two paths. It goes to the other connected clients at once as a live frame,
 // which is not stored. It also becomes a pending update, which log-sync.ts appends to the log a
@@ -49,7 +51,10 @@ import type { SyncPorts } from './sync-types.ts'
 import { throttle } from './throttle.ts'
 import { applyUpdates, isFormatCleanup, mergeInHalves } from './updates.ts'
 
-/** The average interval between sweep requests, across all clients of a document. */
+/**
+ * The average interval at which some client of a document asks the edge to *sweep*, which means
+ * closing dead sockets (see `#sweepLater`).
+ */
 const DOCUMENT_SWEEP_MS = 15_000
 
 export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'> {
@@ -248,8 +253,8 @@ export class Replica {
   // ---- what the document asks for ---------------------------------------------------------------
 
   /**
-   * Gives up the unsent edits. The application is told only after `deleteStored`, because it may
-   * reopen the document at once.
+   * Gives up the unsent edits. `deleteStored` removes them from storage. The application is told
+   * only after that, because it may reopen the document at once, and would load them again.
    */
   async discard(deleteStored?: () => Promise<void>): Promise<void> {
     diverged.add(this.doc)
@@ -311,9 +316,12 @@ export class Replica {
   // ---- local and remote updates -----------------------------------------------------------------
 
   /**
-   * Applies the stored updates, and starts listening for edits. Yjs would encode the whole document
-   * again for an `update` listener, so we add ours afterwards, unless an observer reacts to the
-   * stored content with an edit of its own.
+   * Applies the stored updates, and starts listening for edits.
+   *
+   * If an `update` listener is attached, Yjs encodes everything that was applied for it, which here
+   * is the whole document. So we attach ours afterwards. But an observer may react to the stored
+   * content with an edit of its own, which we must not miss, so `listenIfLocal` then attaches it
+   * early.
    */
   #applyStored(updates: readonly Uint8Array[]): void {
     const { doc } = this
@@ -330,8 +338,9 @@ export class Replica {
   }
 
   /**
-   * Applies updates from the edge's log. A new device's first page is as large as stored content,
-   * so it is applied without our listener too, unless peers need it forwarded.
+   * Applies updates from the edge's log. If the Y.Doc is still empty, they may be the whole
+   * document, so we detach our listener as `#applyStored` explains. That is not possible while
+   * peers are active, because the listener forwards the updates to them.
    */
   #applyLogged(updates: readonly Uint8Array[]): void {
     if (this.doc.store.clients.size > 0 || this.peers.isActive || this.#isClosing) {
@@ -415,7 +424,10 @@ export class Replica {
 
   readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
 
-  /** Between transactions, Yjs has no cleanups left, unless one of them has thrown. */
+  /**
+   * Yjs empties `_transactionCleanups` at the end of each transaction. This runs between
+   * transactions, so a leftover means that one has thrown midway, and that the Y.Doc is damaged.
+   */
   #detectDamage(): void {
     if (this.isDamaged || this.doc._transactionCleanups.length === 0) {
       return
@@ -454,9 +466,9 @@ export class Replica {
   }
 
   /**
-   * Applies an update that did not come from the log. Yjs repeats all earlier deletions in a peer's
-   * reply, so we only record the update as pending if it changes the document or depends on updates
-   * that have not arrived yet.
+   * Applies a live edit or an update from a peer, which may not be in the log yet. A writer also
+   * records it as pending, but only if it changes the document or depends on updates that have not
+   * arrived yet. Yjs repeats all earlier deletions in a peer's reply, so many bring nothing new.
    */
   #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
     const { doc } = this
@@ -470,9 +482,10 @@ export class Replica {
 
     const nowMs = this.#ports.time.nowMs()
 
-    // We may have to append this edit for its author, which a daily allowance limits. It does not
-    // apply to peers' edits while we are cut off from the edge, because those have no other way to
-    // reach us.
+    // If the author fails to append this edit, we append it instead. A daily allowance limits how
+    // much others can make us append, and edits beyond it are dropped. Edits from our own tabs are
+    // exempt. So are those from peers while we are cut off from the edge, because they have no
+    // other way to reach us.
     const isFromOtherMember = origin !== 'edge' && origin.name !== OTHER_TABS
     const isLimited = origin === 'edge' || (isFromOtherMember && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) {
@@ -582,7 +595,8 @@ export class Replica {
   }
 
   /**
-   * Tries again once the log is idle, because the sender may have a key that we have yet to read.
+   * Decrypts a live frame with the current keys. The sender may already use newer keys, from a page
+   * of the log that is still in our queue, so after a failure we wait for that queue and try again.
    */
   async #decrypt(
     open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
@@ -604,7 +618,8 @@ export class Replica {
     this.#appends.others = others
     this.peers.setOffline(false)
 
-    // Only the socket that has joined is told who it is.
+    // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
+    // says how the edge identifies it. The others announce their presence for the newcomer.
     const self = parseSender(payload)
     if (self === undefined) {
       this.presenceSync.announce()
@@ -642,6 +657,7 @@ export class Replica {
       return
     }
 
+    // Every client does this, so the delay grows with their number to keep the total rate constant.
     const delayMs = DOCUMENT_SWEEP_MS * this.others * (0.5 + random())
     this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
       this.log.send(documentFrame('sweep'))
@@ -671,8 +687,10 @@ function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: Repl
     ...ports,
     name: toBase64url(access.id),
     tab: mark + toBase64url(ports.suite.random(TAB_ID_BYTES)),
-    // All rooms share the server's thread, and a valid update can take minutes to apply. The
-    // server is also never offline, and no budget would pay for its copy.
+    // The application's server keeps an *opaque* log, whose content it neither applies nor stores.
+    // A valid update can take minutes to apply, which would block the thread that all rooms share.
+    // The server is also never offline, and a stored copy would not count against any storage
+    // budget.
     isOpaque: access.isServer ?? false,
     isRosterOnly: options.isRosterOnly ?? false,
   })

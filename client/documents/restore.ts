@@ -1,9 +1,11 @@
 // Builds the edit that gives a document the content of an earlier version.
 //
-// A Y.Doc cannot go back, so the edit deletes everything and inserts a copy of the earlier content.
-// Undoing only the difference would not be enough, because a false checkpoint can give devices
-// different content under the same Yjs ids. The copy is made from Yjs's items, since an update does
-// not say whether a top-level type is a text, an array or a map.
+// A Y.Doc cannot be rolled back, so the edit deletes everything and inserts a copy of the earlier
+// content. Undoing only the difference would not be enough: a malicious writer's snapshot can give
+// devices different content under the same Yjs ids, so they would not agree on the difference.
+//
+// The copy is made from Yjs's internal items instead of through its public types, because an update
+// does not say whether a top-level type is a text, an array or a map.
 
 import * as Y from 'yjs'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -16,8 +18,9 @@ export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array | un
   const currentState = Y.encodeStateAsUpdate(current)
 
   const update = unlessThrown(() => {
-    // Earlier content that a checkpoint has left out is deleted too. Otherwise it would appear
-    // twice as soon as a device that still has it uploads it again.
+    // The draft includes the earlier version too, so that we also delete content that a malicious
+    // snapshot has dropped from the current one. Otherwise that content would appear twice, as soon
+    // as a device that still has the original uploads it again.
     const draft = new Y.Doc()
     applyUpdates(draft, [currentState, Y.encodeStateAsUpdate(earlier)])
 

@@ -1,7 +1,9 @@
-// The application's server as the creator and only admin of every room's document.
+// Runs in the application's server, which is the creator and only admin of every room's document.
+// `withRoomRoster` and `groupSeed` let it hand out and rotate the keys of a room's users, and
+// `openRoomLog` lets it read and edit the content.
 //
-// Everything here is derived from its identity and from the document's roster, so the server needs
-// no copy of any key, and each step can safely be repeated after a crash.
+// Everything is derived from the server's identity and from the document's roster, so the server
+// need not store any of these keys, and each step can safely be repeated after a crash.
 //
 // Once a document is deleted for good, the room gets a successor. That has another id, so no copy
 // of the old content can find its way into it.
@@ -118,8 +120,9 @@ export function groupSeed(
 }
 
 /**
- * Connects to the first of the room's documents that is not deleted for good. We remember those
- * that are, because the edge forgets a deletion if it loses data or is restored from a backup.
+ * Connects to the room's current document. A room has a numbered series of documents, and the
+ * current one is the first that has not been deleted for good. We store how many have been, because
+ * the edge forgets a deletion if it loses data or is restored from a backup.
  */
 async function connectCurrent(
   host: FeatureHost,

@@ -46,7 +46,9 @@ export async function roomAccess(
     return { ...access, room }
   }
 
-  // A deleted document may have a successor by now, but an id asks for one particular document.
+  // We use the stored key, unless its document has been deleted and erased here. The room may then
+  // have a new document, so we ask the server. A caller that passes an id wants that particular
+  // document, so it gets the stored key regardless.
   const stored = await readStoredKey(documents, room.name)
   const namesOneDocument = id !== undefined
   const isUsable =

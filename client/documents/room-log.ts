@@ -1,8 +1,11 @@
-// The log of a room's document, as the application's server sees it. It verifies, decrypts, signs
-// and appends, but never applies the content. Whoever reads the log does that (replay.ts).
+// Gives the application's server access to the *log* of a room's document, which is the sequence of
+// encrypted edits that the edge stores. room-admin.ts opens it. This class verifies, decrypts,
+// signs and appends updates, but never applies them to a Y.Doc. The caller of `read` does
+// (replay.ts).
 //
 // A *checkpoint* is a snapshot that replaces the beginning of the log. The edge asks for one when
-// the log grows long, and the reader builds it.
+// the log grows long. `read` passes that request on to its caller, which builds the checkpoint and
+// returns it through `compact`.
 
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -66,7 +69,8 @@ export class RoomLog {
     return this.#retry('readDocument', async (signal) => {
       await this.#document.sync({ signal })
 
-      // The rows can be incomplete during a task, and until a new connection has caught up.
+      // Our copy of the log can be incomplete while a sync task is running, so we take the snapshot
+      // as a task in the same queue. If the connection was lost meanwhile, `#retry` tries again.
       let result: DocumentLog | undefined
       await log.enqueue(async () => {
         result = log.isSynced ? this.#snapshot() : undefined
@@ -103,7 +107,10 @@ export class RoomLog {
     return stored
   }
 
-  /** Offers a checkpoint, unless a change of the roster may have made some of its content void. */
+  /**
+   * Uploads a checkpoint that the caller has built. It is dropped if the members have changed since
+   * the request, because a removal may have invalidated some of the edits in it.
+   */
   async compact(request: CheckpointRequest, update: Uint8Array): Promise<void> {
     const { log, membership } = this.#replica
     await this.#document.sync()

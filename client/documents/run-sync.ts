@@ -27,7 +27,8 @@ export async function runSync<Result>(
       opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
 
     do {
-      // A timeout is ignored only if more pages or parts have arrived since the attempt began.
+      // With `finishesDownload`, a timeout just starts another wait, as long as more of the
+      // document has arrived during this one.
       const { progress } = replica.log
       await opened.until('sync', isDone, { timeoutMs }).catch((error) => {
         const isDownloading = !opened.synced && replica.log.progress > progress

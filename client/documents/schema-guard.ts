@@ -10,7 +10,11 @@ type GuardOptions = Pick<LogSyncOptions, 'schema' | 'membership' | 'device'>
 export class SchemaGuard {
   readonly #options: GuardOptions
   readonly #content: LogContent
-  /** The highest schema in a room's document at our first read, unless that stopped us. */
+  /**
+   * The highest schema that a room's document may contain without making this page outdated. It is
+   * set at the first complete read, to the highest schema then in the log, or to our own if a
+   * current member had already written with a newer one.
+   */
   #toleratedSchema: number | undefined
   /** True once a room's document has had an entry with a schema above the tolerated one. */
   #isOutdated = false
@@ -27,9 +31,12 @@ export class SchemaGuard {
   }
 
   /**
-   * Call this whenever a room's document has been read to its end. Rotating its key ends the
-   * membership that all writers share, so their schemas stop counting. That undoes a malicious
-   * writer's schema, but must not let a page write again that was open before.
+   * Call this whenever a room's document has been read to its end.
+   *
+   * All writers of such a document share one membership, which ends whenever the key is rotated.
+   * The schemas of their earlier entries then stop counting, which is how a malicious writer's
+   * schema is undone. But a page that really is outdated must not start writing again after a
+   * rotation. So once a newer schema appears while this page is open, it stays outdated.
    */
   checkRoomLog(): void {
     const { device, schema } = this.#options

@@ -1,5 +1,6 @@
-// Remembers which document an application's arguments have led to. Deriving its id again would take
-// the post-quantum cryptography, which a page does not have at first.
+// A *shortcut* records which document id a set of arguments to `openDocument()` has led to.
+// Deriving the id takes the post-quantum cryptography, which a page has not loaded when it starts.
+// With a shortcut, it can find and show its stored copy before that (early-documents.ts).
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

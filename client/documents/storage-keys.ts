@@ -8,7 +8,10 @@ export const FOLDERS = {
   roster: 'roster/',
   /** The hash of the newest roster entry that the edge has confirmed. */
   confirmed: 'confirmed/',
-  /** This client's last known role, for a page that cannot yet derive it from the roster. */
+  /**
+   * This client's last known role. A page reads it to show the document before it has loaded the
+   * cryptography that it needs to find its role in the roster.
+   */
   role: 'role/',
   /** The id of a document. This prefix is followed by a hash of how it was opened. */
   shortcut: 'shortcut/',

@@ -1,5 +1,6 @@
-// Deletes from the copies of documents that this device has stored. storage-keys.ts lists the
-// folders, which are prefixes of the storage keys.
+// Deletes stored data of documents from this device: to discard unsent edits, to erase a deleted
+// document, or to free space. A *folder* is a prefix of storage keys (storage-keys.ts), and a *row*
+// is one stored entry.
 
 import type { Storage } from '../core/index.ts'
 import { shortcutsTo } from './shortcuts.ts'

@@ -1,4 +1,7 @@
 // Turns the failures of syncing a document into the problems and errors that the application sees.
+//
+// A *problem* is the code for why a document cannot sync or save (problems.ts). A *refusal* is an
+// error that ends the connection, together with whether a later attempt may succeed.
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -16,6 +19,7 @@ export const PROBLEM_BY_RESULT: Partial<
   'not-allowed': 'read-only',
 }
 
+/** Returns the problem behind a failed sync task, or undefined if reconnecting is enough. */
 export function toProblem(error: unknown): DocumentProblem | undefined {
   if (error instanceof SyncFailure) {
     return error.problem

@@ -1,4 +1,5 @@
-// The types through which a replica's synchronization talks to its socket and to its owner.
+// The interfaces between `LogSync` (log-sync.ts), which syncs a document with the edge, and its
+// surroundings: the socket below it, and the *replica* that owns it and holds the Y.Doc.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'

@@ -29,9 +29,12 @@ import { applyUpdates } from './updates.ts'
 
 /** How long `close()` waits for the edge to store edits that are safe on this device. */
 const CLOSE_FLUSH_MS = 1_000
-/** How much longer it waits if they would otherwise be lost, or for a checkpoint to upload. */
+/**
+ * How much longer `close()` waits for edits that exist only in memory, or for the upload of a
+ * checkpoint (a snapshot of the document).
+ */
 const CLOSE_RESCUE_MS = 9_000
-/** How long it waits for the device's storage. */
+/** How long `close()` waits for the device's storage. */
 const CLOSE_STORAGE_MS = 9_000
 /**
  * How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in
@@ -51,7 +54,10 @@ export class SyncedDocument {
   isDeleting = false
   /** False for the catalogue and for the background sync, which hold no new work of the user. */
   hasHandles = false
-  /** Aborted once the document has closed. It outlasts the client's signal, for the last flush. */
+  /**
+   * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
+   * aborts earlier, so that the last edits can still be sent while the client is closing.
+   */
   readonly #lifetime = new AbortController()
   readonly #host: FeatureHost
   readonly #replica: Replica
@@ -196,7 +202,10 @@ export class SyncedDocument {
     return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
   }
 
-  /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
+  /**
+   * Why the document cannot sync. Unlike `error`, this ignores a failure of the device's storage,
+   * because edits can still reach the edge then.
+   */
   get syncError(): WaypostError | undefined {
     const { log } = this.#replica
     const problem = this.#contentProblem ?? log.confirmedProblem ?? this.#readerProblem
@@ -247,7 +256,10 @@ export class SyncedDocument {
     }
   }
 
-  /** Strings that change whenever an event is due. */
+  /**
+   * Summaries of the state, which `report()` compares with their previous values to decide which
+   * events to emit and whether to look the members up again.
+   */
   get #fingerprints() {
     const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
@@ -366,8 +378,9 @@ export class SyncedDocument {
     const { membership } = this.#replica
     this.isDeleting = true
 
-    // The edge confirms a deletion as it does for every member, which ends all changes with this
-    // error.
+    // The edge does not confirm a deletion separately. It tells all members that the document is
+    // deleted, including us, which rejects every pending change with `deleted`. So that error means
+    // success here.
     await this.changeRoster('delete', () => membership.delete(), options).catch((error) => {
       this.isDeleting = false
       if (error.code !== 'deleted') {
@@ -387,8 +400,9 @@ export class SyncedDocument {
   // ---- closing ----------------------------------------------------------------------------------
 
   /**
-   * Calls `detached` at the moment from which edits are no longer saved. It never rejects, so read
-   * `lossError` afterwards.
+   * Tries to save the remaining edits, and closes the document. `detached` is called at the moment
+   * from which further edits are no longer saved. This never rejects, so read `lossError`
+   * afterwards.
    */
   close(detached?: () => unknown): Promise<void> {
     this.#closing ??= this.#close(detached)
@@ -424,8 +438,9 @@ export class SyncedDocument {
   }
 
   /**
-   * Waits for a snapshot that is being uploaded, and for edits that would otherwise be lost. A
-   * writer who never stays long could never finish a snapshot.
+   * Waits for a checkpoint that is being uploaded, and for edits that would otherwise be lost. If
+   * closing cancelled that upload, a document whose writers only open it briefly would never be
+   * compacted.
    */
   async #finishUploads(): Promise<void> {
     const { checkpointWritten } = this.#replica.log

@@ -33,8 +33,9 @@ export async function undelete(
 }
 
 /**
- * Resolves to the replica that has done it, which is closed again. It is opened without `creation`,
- * because it must not create the document anew.
+ * Undeletes the document at the edge, and resolves to the replica that did so, which has been
+ * closed again. `creation` is dropped from the access, so that the replica cannot create a new,
+ * empty document instead.
  */
 export async function undeleteAtEdge(
   documents: OpenDocuments,

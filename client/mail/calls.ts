@@ -1,11 +1,13 @@
 // Tracks this tab's calls of `send()`. Each call first finds its recipient. Its message then goes
 // to the leading tab, and the call ends when the leader reports the message as sent or failed.
 //
+// The channel router calls `send`, and mail.ts passes on the leader's reports.
+//
 // Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
 // peer without a persistent identity, and those that are too large for a mailbox.
 //
-// The *leader* is the one tab of this device that runs the outbox. A *link* is a live connection to
-// a peer's tab, which is called an *endpoint*.
+// The *leader* is the one tab of this device that runs the outbox. An *endpoint* is one tab of a
+// peer. To *greet* an endpoint is to ask it which device it runs on (tab-links.ts).
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -49,7 +51,7 @@ export class Calls {
   readonly #deliveries: Deliveries
   readonly #lacksMailbox: (peer: PeerId) => boolean
   readonly #calls = new Map<string, Call>()
-  /** These two keep the messages to each recipient in the order of their calls. */
+  /** `#toUsers` and `#toPeers` keep the messages to each recipient in the order of their calls. */
   readonly #toUsers = new OrderedTasks()
   readonly #toPeers = new OrderedTasks()
   readonly #unreadDirect = new BoundedMap<string, UnreadMessage>(UNREAD_DIRECT_MAX)
@@ -82,7 +84,9 @@ export class Calls {
 
     const opening = this.#createCall(routed, deadlineMs)
 
-    // A user may turn out to be any peer, so a message to either waits for those to the other kind.
+    // A recipient is named by either a user id or a peer id, and until the lookup ends we cannot
+    // tell whether two such names mean the same peer. To preserve the order, a message waits for
+    // earlier ones to the same name, and for all earlier ones that use the other kind of name.
     const isToUser = id === undefined
     const sameKind = isToUser ? this.#toUsers : this.#toPeers
     const otherKind = isToUser ? this.#toPeers : this.#toUsers
@@ -104,7 +108,7 @@ export class Calls {
     this.#endCall(id)?.result.resolve(via)
   }
 
-  /** The leader has found the user whom this tab could not look up. */
+  /** Called when the leader has found the peer id of a user whom this tab could not look up. */
   addressed(id: string, to: PeerId): void {
     const call = this.#calls.get(id)
     if (call === undefined || call.message.to !== undefined) {
@@ -119,7 +123,10 @@ export class Calls {
     }
   }
 
-  /** The outbox has failed the message. That is ignored if it has taken a link in the meantime. */
+  /**
+   * Called when the outbox has given up on a message. This is ignored if we have meanwhile sent the
+   * message directly over a link.
+   */
   rejected(id: string, failure: Failure): void {
     const call = this.#calls.get(id)
     if (call?.path === 'mail') {
@@ -131,7 +138,8 @@ export class Calls {
   receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
     const call = this.#calls.get(receipt.id)
     if (call === undefined || failure === undefined) {
-      // This tab may have missed the end of its call, and must not hand the message over again.
+      // A suspended tab may have missed the leader's `sent` report. The receipt then ends the call,
+      // or we would hand the delivered message to the next leader again.
       if (receipt.state === 'delivered') {
         this.sent(receipt.id, 'mailbox')
       }
@@ -140,7 +148,8 @@ export class Calls {
       return
     }
 
-    // A connected peer without a mailbox may merely be slow to answer our greeting.
+    // The outbox found no mailbox for the peer. It may still be connected to this tab, and only
+    // have been slow to answer our greeting, so we try sending over a link instead.
     const { to } = receipt
     if (failure.code === 'peer-unreachable' && to !== undefined && this.#lacksMailbox(to)) {
       this.divert(to)
@@ -181,7 +190,7 @@ export class Calls {
     }
   }
 
-  /** Sends the pending messages again, because there is a new leader. */
+  /** Gives a new leader the pending messages, which its predecessor may not have stored. */
   handOver(): void {
     this.#storageFailure = undefined
     for (const call of this.#calls.values()) {
@@ -194,7 +203,8 @@ export class Calls {
   storageFailed(problem: unknown): void {
     this.#storageFailure = { code: 'storage-failed', message: `mail failed: ${String(problem)}` }
 
-    // An earlier leader may have stored the others, so only the next one can tell their outcome.
+    // Only the calls that are still awaited fail now. A message whose `send()` has timed out may
+    // have been stored by an earlier leader, so only the next leader can report its outcome.
     for (const [id, call] of this.#calls) {
       if (call.isAwaited) {
         this.rejected(id, this.#storageFailure)
@@ -207,7 +217,8 @@ export class Calls {
       'closed before the message was delivered; it may still be sent when this identity is used again'
 
     for (const [id, call] of this.#calls) {
-      // The outbox stores the message, so that the next run can send it.
+      // This message has not been routed yet. We put it into the outbox, so that it is sent the
+      // next time that this identity is used.
       if (call.path === 'undecided') {
         this.#mail(call)
       }
@@ -224,7 +235,9 @@ export class Calls {
     const { channel, data, options } = routed
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
 
-    // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
+    // `keepForNextLogin` encrypts to a user's long-term key when the edge says that the user has no
+    // device. That gives up forward secrecy on the edge's word, so it is off by default. If the
+    // server holds the users' secrets anyway, it gains nothing by lying, and the default is on.
     const keepForNextLogin =
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
 
@@ -258,7 +271,10 @@ export class Calls {
     return call
   }
 
-  /** A user's key is not enough to get that user's messages, because a removed device has it. */
+  /**
+   * Returns the recipient's connected endpoint, if there is one. For a message to a user, the
+   * endpoint must also be logged in as that user, because a removed device still has the key.
+   */
   #findEndpoint({ to, userId }: Call['message']): Endpoint | undefined {
     const endpoint = to && this.#context.port.endpointOf(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
@@ -282,8 +298,8 @@ export class Calls {
       return
     }
 
-    // Lookups finish in any order, but a new leader must get the calls in the order of their
-    // routing.
+    // Move the call to the end of the map. Calls are registered as their lookups finish, in any
+    // order, but `handOver` must give them to a new leader in the order in which they were routed.
     this.#calls.delete(message.id)
     this.#calls.set(message.id, call)
 
@@ -354,6 +370,7 @@ export class Calls {
     })
   }
 
+  /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
   #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
     const { host } = this.#context
     const message = createOwnCopy(host, original)
@@ -437,7 +454,10 @@ export class Calls {
   }
 }
 
-/** Names the recipient as the application did. */
+/**
+ * Turns the outbox's failure into an error. Its text names the recipient by peer id, which we
+ * replace with the user id if that is what the application passed.
+ */
 function toError(
   { code, reason, message, hint }: Failure,
   { to, userId }: Call['message'],

@@ -1,5 +1,6 @@
-// Connects mail to the client's channels. The router is installed by the time `connect()` resolves,
-// and holds the application's messages, in order, while the rest of mail is still loading.
+// Connects mail to the client's channels. The core passes their outgoing and incoming messages to
+// this router. open.ts installs it before `connect()` resolves, and it holds the messages, in
+// order, while the rest of mail is still loading.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -62,13 +63,14 @@ class ChannelRouter implements MessageRouter {
 
     const deadlineMs = nowMs() + timeoutMs
 
-    // The user may have signed in since `token()` refused, and looking up the recipient needs it.
+    // The client remembers that the application's `token()` refused the user, who may have signed
+    // in since. Looking up the recipient needs a token, so we let the client ask for one again.
     const { problem } = this.#host.edge
     if (problem instanceof WaypostError && problem.code === 'not-allowed') {
       getEdges(this.#host).forgetRefusal()
     }
 
-    // If mail has failed to load, this tries again.
+    // Wait for mail to load. If an earlier attempt has failed, `#ready` starts another.
     const limits = {
       timeoutMs: Math.max(timeoutMs, LOAD_WAIT_MIN_MS),
       signal,

@@ -1,4 +1,5 @@
-// Passes messages and receipts to this tab's channels, each once and in order.
+// Passes received messages and receipts to this tab's channels, each once and in order. mail.ts
+// calls it with what the leader announces, and calls.ts with the outcomes of `send()`.
 //
 // A copy for our own devices (`copyToSelf`) is mail to our own identity, with an id of its own. It
 // contains the recipient and the original message.
@@ -40,7 +41,10 @@ export interface TabContext {
   toLeader(message: ToLeader): void
 }
 
-/** Only a receipt for mail is stored, and has an `order`. */
+/**
+ * A receipt to emit. `order` identifies it in the leader's storage, and is absent if it was never
+ * stored, for example because the message went directly over a link.
+ */
 export type ChannelReceipt = Omit<StoredReceipt, 'order' | 'atMs'> & { readonly order?: number }
 
 type Fate = 'read' | 'refused'
@@ -56,7 +60,10 @@ const messageKey = ({ from, id }: MessageName) => `${from} ${id}`
 export class Deliveries {
   readonly #context: TabContext
   readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
-  /** A stored message can wait for a listener while any number of others pass it. */
+  /**
+   * The stored messages that the application has not read or refused yet. One can wait for a
+   * listener long enough to be evicted from `#recentMessages`, so this map has no size limit.
+   */
   readonly #unsettled = new Map<string, Promise<Fate>>()
   readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
   /** The stored messages that are waiting for a listener in this tab. */
@@ -94,8 +101,9 @@ export class Deliveries {
   }
 
   /**
-   * Lets other mail pass the messages that have no listener. A tab that listens for no mail at all
-   * stays silent, so that it never causes any to be refused.
+   * Tells the leader which messages have no listener here, so that later mail need not wait behind
+   * them. The inbox may eventually refuse such messages to make room. A tab that listens on no
+   * channel at all therefore reports nothing, so that it never causes mail to be refused.
    */
   reportUnheard(messages: Iterable<MessageName> = this.#unheard.values()): void {
     const { port, toLeader } = this.#context
@@ -113,7 +121,11 @@ export class Deliveries {
     this.#unheard.get(messageKey(message))?.withdraw()
   }
 
-  /** Shares a message that is not mail with our other tabs, and returns how to handle it here. */
+  /**
+   * Handles a message that came directly over a link, without passing through the inbox. It is
+   * shared with our other tabs if the sender meant it for all of them. Resolves to the callbacks
+   * for delivering it here, which send a read receipt if the sender wants one.
+   */
   async receiveDirect(message: LinkedMessage): Promise<Handling> {
     const { from, endpoint, data, via, handling } = message
     const { tabs, users, links } = this.#context
@@ -121,13 +133,15 @@ export class Deliveries {
     const id = toBase64url(message.id)
     const flags = readFlags(message.id)
 
-    // The room has named the user, but only a lookup stores it, which lets us reply while offline.
+    // The room has told us the sender's user id, but only a directory lookup stores it on this
+    // device. We look it up now, so that we can reply to that user later while offline.
     if (from.userId !== undefined) {
       void users.recipientOf(peer)
     }
 
     if (flags.isForAllEndpoints) {
-      // Another tab may have received the sender's previous message.
+      // The sender's previous message may have arrived in another tab. To keep the order, we first
+      // receive whatever the other tabs have posted.
       await tabs.drain()
       tabs.post({
         kind: 'received',
@@ -186,7 +200,7 @@ export class Deliveries {
     })
   }
 
-  /** Records that the application knows what the receipt says. */
+  /** Marks a receipt as reported, so that it is not emitted again and the leader can delete it. */
   dismiss({ id, state, order }: ChannelReceipt): void {
     this.#recentReceipts.set(`${id} ${state}`, true)
     if (order !== undefined) {

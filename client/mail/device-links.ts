@@ -1,4 +1,6 @@
-// The leading tab's view of the links (live connections) of all tabs, by the device at the far end.
+// Sends mail over links instead of through a mailbox. This runs in the *leader*, the one tab of
+// this device that runs the outbox and the inbox. It tracks the links of all tabs by the device at
+// the far end, and asks the tab that owns a link to do the sending.
 //
 // A link proves a peer's identity but not its device, and a removed device still has that
 // identity's key. Where users log in, we therefore ask the edge before we trust a link.
@@ -57,7 +59,8 @@ export class DeviceLinks {
       return false
     }
 
-    // The check starts at once, but the frames to one peer leave in the order of the calls.
+    // Checks run concurrently and can finish in any order, so a queue keeps the frames to each peer
+    // in the order of the calls.
     const checking = this.#isTrusted(link, { watchesRemovals: frames[0]?.kind === 'content' })
     return this.#sending.run(to, async () => {
       const isTrusted = await checking
@@ -69,7 +72,11 @@ export class DeviceLinks {
     })
   }
 
-  /** Checks an endpoint's claim to have no device, which a removed device could make to hide. */
+  /**
+   * Checks a peer's claim that it has no persistent identity, and so no device. A removed device
+   * could claim that to avoid the check in `#isTrusted`, so we believe it only if no device of this
+   * identity was ever removed.
+   */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
     const list = this.hasLogins ? await this.#context.directory.recent(peer) : undefined
     return !list?.hasRemovals
@@ -86,12 +93,14 @@ export class DeviceLinks {
       return true
     }
 
-    // Just after a removal we trust no link at all, and later only those of listed devices.
+    // Shortly after a removal (`isMailOnly`), the removed device may still have links on which it
+    // could pose as another device, so we trust none. Later we trust those of listed devices.
     if (list.isMailOnly || !list.devices.includes(device as PeerId)) {
       return false
     }
 
-    // By now a removed device has lost its login, but it could have joined as somebody else.
+    // A removed device can no longer log in as its user, but it could log in as another user and
+    // keep the old key. So the link's user must be the one that this key belongs to.
     return userId !== undefined && userId === (await users.recipientOf(peer))
   }
 

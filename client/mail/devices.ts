@@ -1,5 +1,8 @@
-// Looks up a peer's devices at the edge. The list does not need a signature: a forged device could
-// not read anything, because all prekeys are signed by the peer.
+// Fetches and caches the list of a peer's devices. The outbox uses it to send to each device, and
+// device-links.ts to recognise removed ones.
+//
+// The list needs no signature. Mail is encrypted to a device's *prekeys* (its published public
+// keys), which the peer signs, so a device that the edge has invented could not read anything.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -48,9 +51,12 @@ export class DeviceDirectory {
   }
 
   /**
-   * Resolves to a list of the last minute, or to the last known one if the edge does not answer.
-   * With `watchesRemovals`, a list of several devices is never reused while the edge works, because
-   * any of them may just have removed another.
+   * Resolves to a list that is at most a minute old, or to the last known one if the edge does not
+   * answer in time.
+   *
+   * With `watchesRemovals`, a cached list of several devices is fetched again, because any of them
+   * may just have removed another. That is skipped while the last request is unanswered, so that an
+   * outage does not delay every message.
    */
   async recent(peer: PeerId, { watchesRemovals = false } = {}): Promise<DeviceList | undefined> {
     const last = this.#lookups.get(peer)

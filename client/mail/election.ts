@@ -1,5 +1,6 @@
-// Runs the election of the leading tab (protocol/mail/election.ts) with the storage's lock and the
-// page's lifecycle events.
+// Elects the *leader*, the one tab of this device that runs the outbox and the inbox. The state
+// machine in protocol/mail/election.ts makes the decisions. This file connects it to the storage's
+// lock and the page's lifecycle events, and reports the result to mail.ts.
 //
 // A new leader writes a fencing token to storage before reading anything, after which the database
 // rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an

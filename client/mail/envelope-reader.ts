@@ -1,9 +1,12 @@
-// Turns what arrives from the mailbox and from links into inputs for the machines. A session's new
-// state shares a commit with the messages that it has decrypted, and only then may the mailbox
-// delete their envelopes.
+// Reads incoming mail for the *leader*, the one tab of this device that runs the outbox and the
+// inbox. It passes messages to the inbox, and acknowledgements to the outbox.
 //
-// Envelopes from the mailbox are decrypted here. Parts of messages from links (live connections)
-// arrive in plaintext, and only join the same batches.
+// A message consists of one or more *parts*. A mailbox delivers each part as an encrypted
+// *envelope*, which is decrypted here. Parts that come over a link are already decrypted.
+//
+// Decrypting advances the *session* (the ratchet state that we share with the sending device), so
+// an envelope cannot be decrypted twice. We therefore commit each batch of parts together with the
+// new session states, and only then let the mailbox delete the envelopes.
 
 import { MIB } from '../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -72,7 +75,10 @@ export class EnvelopeReader {
     this.resume()
   }
 
-  /** While the inbox is full, nothing is read, and the mailbox stops after one more window. */
+  /**
+   * Reads batches until nothing is left. Reading pauses while the inbox is full. The queue still
+   * stays bounded, because a mailbox sends only a limited number of unacknowledged envelopes.
+   */
   resume(): void {
     const hasWork = this.#envelopes.length + this.#partsFromLinks.length > 0
     if (!hasWork || this.#isReading || this.#isClosed || !this.#port.inbox.machine.hasRoom) {
@@ -115,8 +121,9 @@ export class EnvelopeReader {
       }
     }
 
-    // Before we call an envelope unreadable, an empty commit checks that this tab still leads. If
-    // another one has taken over, our keys may just be stale, and the commit fails.
+    // If another tab has become the leader, envelopes may be unreadable only because our keys are
+    // stale. Storage refuses a former leader's commits, so this empty commit throws in that case,
+    // before we report the envelopes as unreadable.
     if (unreadable.length > 0) {
       await state.storage.commit(new Map())
     }
@@ -156,14 +163,17 @@ export class EnvelopeReader {
       return { kind: 'consumed' }
     }
 
-    // An envelope that matches no session or prekey may have waited for this user's next login.
+    // Try our sessions and prekeys first. An envelope that matches none of them may have been sent
+    // while this user had no device. It is then encrypted to the user's long-term *sealing key*
+    // (next-login.ts).
     const me = { id: state.me.id, prekeys: state.prekeys, sessionRecords: state.sessionRecords }
     const inSession = await openEnvelope(state.suite, me, envelope, state.dateMs())
     const isForDevice = inSession.kind !== 'drop' || inSession.reason !== 'not-for-us'
     const opened = isForDevice ? inSession : await openWithSealingKey(host, envelope)
     if (opened.kind === 'drop') {
-      // A replay usually means that the mailbox has missed a deletion. We report it nevertheless,
-      // because new mail from a sender that was restored from a backup looks the same.
+      // A replay usually means that the mailbox has missed a deletion, so it does not count as a
+      // drop. We still tell the edge that it is unreadable, because new mail from a sender that was
+      // restored from a backup looks the same, and that sender must start a new session.
       if (opened.reason !== 'replayed') {
         host.report.dropped(opened.reason)
       }
@@ -184,8 +194,8 @@ export class EnvelopeReader {
       return { kind: 'consumed' }
     }
 
-    // Our former devices have the sealing key too, so an envelope for that key must not affect
-    // sessions or known keys.
+    // The user's removed devices know the sealing key too. So an envelope that was encrypted to it
+    // (`!isForDevice`) must not change a session, or replace an access key that we already have.
     const known = state.peer(address)
     const accessKey = content?.accessKey?.slice() ?? known.accessKey
 
@@ -206,7 +216,12 @@ export class EnvelopeReader {
     return { kind: 'part', incoming: { from, device, accessKey, via: 'mailbox', storedAtMs, part } }
   }
 
-  /** A peer's new device may need our unconfirmed mail, and may have replaced another. */
+  /**
+   * Handles the first envelope from a peer's device. The outbox is told, because the device may
+   * need mail that we have not had confirmed. If we know other devices of the peer, we also fetch
+   * its device list, because this one may have replaced another. Returns false if there is no room
+   * to store a session with the device.
+   */
   #admitDevice(from: PeerId, device: PeerId, changes: Changes): boolean {
     const { state, start } = this.#context
     const { outbox } = this.#port

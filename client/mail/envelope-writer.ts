@@ -1,7 +1,11 @@
-// Encrypts messages and acknowledgements, and puts them into a device's mailbox. Each call makes
-// one attempt, and leaves it to the machines whether and when to try again.
+// Encrypts messages for outbox.ts and acknowledgements for inbox.ts, and puts them into a device's
+// mailbox. Each call makes one attempt, and the caller's state machine decides whether and when to
+// retry.
 //
-// A message consists of one or more *parts*, and each part becomes one envelope.
+// A message consists of one or more *parts*, and each part is encrypted into one *envelope*. A
+// *session* is the ratchet state that we share with a device. Starting one takes a *bundle* of the
+// device's *prekeys* (its published public keys). A mailbox's owner gives its contacts an *access
+// key*. A sender without that key is a *stranger*, and must do a proof of work for each envelope.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -51,7 +55,10 @@ export class EnvelopeWriter {
     this.#access = access
   }
 
-  /** Call this when the sessions with a peer have changed. */
+  /**
+   * Forgets the envelopes that are kept for retries to a peer. Call this when the sessions with
+   * that peer have changed, so that the next attempt encrypts again.
+   */
   discardEnvelopes(peer: PeerId): void {
     for (const key of this.#envelopesForRetry.keys()) {
       if (key.startsWith(peer)) {
@@ -64,7 +71,8 @@ export class EnvelopeWriter {
   async putMessages({ to, device, listVersion }: Batch, all: readonly Part[]): Promise<PutOutcome> {
     const address = deviceAddress(to, device)
 
-    // The recipient's own id stands for the device on which a signed-out user logs in next.
+    // When a user has no device, the outbox uses the user's peer id as the device id. Such mail
+    // waits for the next login, and is encrypted to the user's long-term key (next-login.ts).
     const isForNextLogin = device === to
     const prekeys = isForNextLogin
       ? await this.#longTermBundle(to)
@@ -73,7 +81,8 @@ export class EnvelopeWriter {
       return explainMissingPrekeys(prekeys, to)
     }
 
-    // Without an access key, each envelope needs its own request and proof of work.
+    // Without an access key, each envelope needs its own request and proof of work. We then send
+    // only the first message, whose number of parts is `all[0].count`.
     const { accessKey } = this.#state.peer(address)
     const parts = accessKey === undefined ? all.slice(0, all[0]?.count) : all
     const envelopes = await this.#seal(address, parts, prekeys.bundle, {
@@ -144,7 +153,11 @@ export class EnvelopeWriter {
     return answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
   }
 
-  /** Returns an empty envelope for a peer whose session has gone unanswered for too long. */
+  /**
+   * A session gets fresh keys only when both sides write. If the peer has just started this
+   * session, or has sent many envelopes without a reply, this returns an envelope without a
+   * message, which advances the ratchet. Otherwise it returns none.
+   */
   async #turnRatchet(address: DeviceAddress): Promise<SealedEnvelope[]> {
     if (!awaitsAnswer(this.#state.peer(address).sessionRecord)) {
       return []
@@ -202,7 +215,9 @@ export class EnvelopeWriter {
         envelopes.push(envelope)
       }
 
-      // We remember the ids, because the device reports those of envelopes that it cannot decrypt.
+      // A device reports the ids of envelopes that it cannot decrypt. We remember our latest ids,
+      // so that we can tell from such a report that our session is broken (`applyList` in
+      // state.ts).
       if (keepsSession && sessionRecord !== peer.sessionRecord) {
         const added = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
         const allIds = [...new Set([...peer.envelopeIds, ...added])]
@@ -243,7 +258,11 @@ export class EnvelopeWriter {
   }
 }
 
-/** An envelope cannot be reused if it would make its receiver wait for a withdrawn message. */
+/**
+ * The key under which an envelope is kept for a retry. An envelope names the earlier messages that
+ * its receiver must wait for, so those are part of the key. If one of them has been cancelled, the
+ * key changes and the part is encrypted again.
+ */
 function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
   const predecessors = heading.after.map(({ number }) => number)
   return [address, heading.id, index, heading.ackKey, ...predecessors].join(' ')
@@ -257,7 +276,8 @@ function explainMissingPrekeys(
     case 'unavailable':
       return TRY_LATER
     case 'no-prekeys':
-      // Unlike a put, a request for prekeys does not check our list, so the device may be gone.
+      // The device may have been removed. Only a put makes the edge check that our device list is
+      // current, so we have the outbox fetch the list again.
       return { kind: 'devicesChanged' }
     case 'no-mailbox':
       return { kind: 'refused', failure: noMailbox(to) }

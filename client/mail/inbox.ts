@@ -1,6 +1,10 @@
-// The host of the inbox machine (protocol/mail/inbox/). It runs in the leading tab, and offers each
-// message to all tabs. A message reaches the application, and an acknowledgement its sender, only
-// once the machine's changes are on disk.
+// Runs the inbox's state machine (protocol/mail/inbox/) and performs its effects. This happens in
+// the *leader*, the one tab of this device that stores mail. Messages come from envelope-reader.ts,
+// pass the check in sender-check.ts, and are then offered to all tabs.
+//
+// A message reaches the application, and an acknowledgement its sender, only once the machine's
+// changes are on disk. A *stream* is the numbered messages from one device at one priority, and
+// each acknowledgement covers a whole stream.
 
 import { InboxMachine } from '../../protocol/mail/inbox/machine.ts'
 import type {
@@ -27,7 +31,10 @@ export class Inbox {
   readonly #senders: SenderCheck
   /** The messages that the tabs have been given, each with its sender's user. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
-  /** Of a stream's acknowledgements that wait for the same commit, only the last is sent. */
+  /**
+   * The newest acknowledgement of each stream that is about to be sent over a link, by the stream's
+   * `ackKey`. They are cumulative, so if one commit releases several, we send only the last.
+   */
   readonly #linkAcks = new Map<string, AckEffect>()
   readonly #lastHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
   /** The number of handled messages whose deletion has not been committed yet. */
@@ -131,8 +138,9 @@ export class Inbox {
   }
 
   /**
-   * Tells the tabs to drop the oldest handled messages. A tab that never gets a listener would
-   * otherwise keep all mail that the others handle.
+   * A message that one tab has handled stays in memory in the other tabs, in case they add a
+   * listener. A tab that never does would keep all mail, so we tell the tabs to drop the oldest
+   * messages beyond `RECENTLY_HANDLED_MAX`.
    */
   #rememberHandled(handled: Pick<InboxMessage, 'from' | 'id'>): void {
     this.#lastHandled.push(handled)

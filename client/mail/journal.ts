@@ -1,6 +1,8 @@
-// Commits mail's changes in order. Changes that are made without an `await` between them share a
-// commit, and a commit that fails is repeated, so storage always holds a state that memory once
-// had.
+// Buffers mail's writes to storage, and commits them in order. Callers use `afterCommit` to delay
+// anything that others could see, such as sending, until the state behind it is on disk.
+//
+// Changes that are made without an `await` between them share one atomic commit, and a failed
+// commit is retried. So storage always holds a state that memory once had.
 
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'

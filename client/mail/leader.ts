@@ -1,5 +1,12 @@
-// The work of the leading tab: it connects the outbox and the inbox to the mailboxes, and to the
-// links and applications of all tabs. A leader starts from what is in storage.
+// The *leader* is the one tab of a device that handles mail for all of them. mail.ts creates this
+// class when its tab is elected. It loads all its state from storage, and wires the parts together.
+//
+// Outgoing messages go from `Outbox` through `EnvelopeWriter` to a peer's mailbox, or through
+// `DeviceLinks` over a link. `Unaddressed` holds them first if their user has not been looked up.
+// Incoming ones go from `Mailboxes`, or from a link, through `EnvelopeReader` to `Inbox`.
+//
+// All tabs, including this one, talk to the leader through `receive`, and hear from it through
+// `announce` (tab-messages.ts).
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -183,7 +190,8 @@ export class Leader {
 
   /** Mails the pending acknowledgements, and waits for the requests that are in flight. */
   async flush(): Promise<void> {
-    // The second round covers streams that changed while their acknowledgement was on its way.
+    // Messages may arrive or be handled while an acknowledgement is in flight, which makes another
+    // one due. The second round sends those.
     for (let round = 0; round < 2; round++) {
       this.inbox.dispatch({ kind: 'flush' })
       await this.#context.state.journal.committed()
@@ -231,7 +239,10 @@ export class Leader {
 
   // ---- links ------------------------------------------------------------------------------------
 
-  /** Asks the tabs to greet a peer that has appeared, if a link to it could carry something. */
+  /**
+   * Called when a peer has connected to one of our tabs. If we have mail or an acknowledgement for
+   * it, we ask the tabs to *greet* it: they exchange device ids, which lets the link carry mail.
+   */
   #peerConnected(peer: PeerId): void {
     const needsLink = this.outbox.machine.hasMailFor(peer) || this.inbox.machine.owesAckTo(peer)
     if (needsLink) {
@@ -255,7 +266,8 @@ export class Leader {
       return
     }
 
-    // The room has named the user, but only a lookup stores it, which lets us reply while offline.
+    // The room has told us the peer's user id, but only a directory lookup stores it on this
+    // device. We look it up now, so that we can reply to that user later while offline.
     if (link.userId !== undefined) {
       void users.recipientOf(peer)
     }
@@ -291,7 +303,8 @@ export class Leader {
       const { stream, revision } = acknowledgement
       this.outbox.dispatch({ kind: 'acknowledged', ...acknowledgement, ackKey, via })
 
-      // Once the acknowledgement is on disk, the peer no longer has to mail it.
+      // Unless we confirm an acknowledgement with `settled`, the peer also sends it through our
+      // mailbox. We confirm it once it is on disk.
       state.journal.afterCommit(() =>
         announce({ kind: 'linkSend', link, frames: [{ kind: 'settled', stream, revision }] }),
       )

@@ -1,7 +1,9 @@
-// Writes to a peer's mailbox, at whichever edge has it. That takes prekeys for a new session, and a
-// proof for each envelope.
+// Makes the requests with which envelope-writer.ts writes to a peer's mailbox, trying each edge
+// until one has that mailbox. `fetchBundle` gets a device's *prekeys*, the public keys with which a
+// sender starts an encrypted session. `put` stores *envelopes*, which are encrypted messages.
 //
-// The proof is a MAC if the peer has given us its access key, and otherwise a proof of work.
+// To limit spam, a mailbox wants a *proof* with each envelope. That is a MAC if the peer has given
+// us its *access key*, and otherwise a proof of work on a challenge from the mailbox.
 
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -108,7 +110,8 @@ export class MailboxAccess {
     const { apis, areAllReachable } = this.#servers()
 
     for (const api of apis) {
-      // Each edge has its own list, and ours comes from the first one that has the mailbox.
+      // Each edge has its own list of the peer's devices, and the version of one list means nothing
+      // to another edge. So only the preferred edge is asked to check `listVersion`.
       const listVersion = api === apis[0] ? options.listVersion : NO_LIST_VERSION
       const answer = await this.#putAt(api, mailbox, envelopes, { ...options, listVersion })
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
@@ -168,7 +171,8 @@ export class MailboxAccess {
     let bytes = 0
 
     for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
-      // Stopping below the size of the largest envelope leaves at least 4 KiB for the other fields.
+      // A request may be only a little larger than the largest envelope. Envelopes are padded to
+      // multiples of 4 KiB, so a total below that size leaves at least 4 KiB for the other fields.
       bytes += sealed.envelope.length
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) {
         break

@@ -2,6 +2,11 @@
 // configured, and keeps all of them open. An envelope is usually stored at only one edge. If two
 // edges store it, the client reads it once and deletes both copies.
 //
+// The leader (the one tab of this device that handles mail) creates this class. For each mailbox,
+// it keeps a socket on which *envelopes* (encrypted messages) arrive, and publishes *prekeys* (the
+// public keys that a new sender needs) each time that the socket connects. The *current* edge is
+// the first one that works.
+//
 // protocol/mail/reopening.ts decides when a mailbox that its edge has refused is opened again.
 
 import {
@@ -46,7 +51,10 @@ import { PrekeyPublisher } from './prekeys.ts'
 import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
 
-/** For each edge, this folder stores the time of the last replacement that we have reported. */
+/**
+ * The storage prefix under which we record, for each edge, the time of the last device replacement
+ * that we have reported to the application.
+ */
 const ANNOUNCED = 'announced/'
 
 /**
@@ -159,7 +167,9 @@ export class Mailboxes {
       watchNetwork(() => this.#reopenRefused()),
       getEdges(this.#host).on('online', (isOnline) => {
         if (isOnline) {
-          // A room that has been accepted clears the client's refusals right after this event.
+          // When an edge accepts a room's socket, the client emits this event first and then
+          // forgets its earlier refusals. We wait a microtask, so that our attempt comes after
+          // both.
           queueMicrotask(() => this.#reopenRefused())
         }
       }),
@@ -174,7 +184,10 @@ export class Mailboxes {
     }
   }
 
-  /** Aborts requests to the other edges, so that they are retried at the current one. */
+  /**
+   * Called when the client has switched to another edge. Aborts the requests to all but the current
+   * edge, so that they are retried there.
+   */
   edgeMoved(): void {
     if (this.#isClosed) {
       return
@@ -366,8 +379,9 @@ export class Mailboxes {
   }
 
   /**
-   * Tells the application about a replaced device. The edge repeats this on every connection, so we
-   * store the time of the last one. Only the edges that the application configured are believed.
+   * Tells the application that one of the user's devices has been replaced. The edge repeats this
+   * notice on every connection, so we store its time and report each one only once. Notices from
+   * edges that the application did not configure are ignored.
    */
   async #announceOnce(edge: EdgeAccess, { atMs, device, by }: DeviceReplacedFrame): Promise<void> {
     const { storage } = this.#mailState

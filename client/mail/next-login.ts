@@ -1,10 +1,15 @@
 // Encrypts and decrypts mail for a user who has no device (`keepForNextLogin`).
 //
-// Such a message is an ordinary first message, in which the user's long-term sealing key takes the
-// place of the signed prekey. It waits in the user's first mailbox, which the next device takes
-// over. Every past and future device can derive that key, so both sides discard the session at
-// once, and no other mail ever depends on it. Only the edge says that a user has no device, which
-// is why the sender must opt in, unless the application's server holds the users' keys anyway.
+// Normally the first message to a device is encrypted to a *signed prekey*, a short-lived public
+// key that the device has published. Here the user's long-term *sealing key* takes its place. The
+// message waits in the user's first mailbox, which the next device takes over.
+//
+// Every past and future device of the user can derive the sealing key. Both sides therefore discard
+// the resulting session at once, so that no other mail depends on it.
+//
+// We have only the edge's word that a user has no device, so a dishonest edge could force this
+// weaker encryption. That is why the sender must opt in, unless the application's server holds the
+// users' keys anyway.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'

@@ -53,7 +53,8 @@ export function open(waypost: Waypost): void {
       await ready()
       await router.mail?.flush()
     },
-    // Signing out must not erase unsent mail just because the mailbox has failed to open.
+    // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
+    // directly, so that it also works if mail has failed to open.
     async describeUnsent(storageOf) {
       const { describeUnsentMail } = await loadMail()
       return describeUnsentMail(storageOf('mail'))

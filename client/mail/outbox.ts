@@ -1,5 +1,10 @@
-// The host of the outbox machine (protocol/mail/outbox/). It stores what the machine tells it to,
-// and performs every other effect only once that is on disk.
+// Runs the outbox's state machine (protocol/mail/outbox/) and performs its effects. This happens in
+// the *leader*, the one tab of this device that stores mail. The machine decides what to send to
+// which device and when. This class stores its records, and performs all other effects only once
+// those are on disk.
+//
+// The machine never holds a message's content. `add` stores that separately, and it is read back
+// and split into *parts* for each attempt to send it, over a link or through a mailbox.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -54,7 +59,10 @@ export class Outbox {
     state.journal.onFailure = (problem) => this.#rejectUnsaved(problem)
   }
 
-  /** From now on, queued mail fails as soon as its recipient has a key that awaits approval. */
+  /**
+   * Starts watching the *pins*, the keys that this device remembers for other users. When a user's
+   * key changes and awaits the application's approval, the queued mail to that user fails.
+   */
   start(): void {
     const { table, events } = this.#context.users.pins
     const failAll = () => {
@@ -72,8 +80,8 @@ export class Outbox {
   }
 
   /**
-   * Stores a message and queues it. If that commit fails, the message is rejected, unless
-   * `wasStored` says that it is already on disk as a message to a user.
+   * Stores a message and queues it. If that commit fails, the message is rejected. `wasStored`
+   * prevents that for a message from unaddressed.ts, which is already on disk in another form.
    */
   add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage, { wasStored = false } = {}): void {
     const { host, state, announce } = this.#context
@@ -89,7 +97,8 @@ export class Outbox {
       return
     }
 
-    // Earlier mail must move to the user's new identity first, or this message would overtake it.
+    // If the user has replaced an identity, earlier mail may still be addressed to the old one. We
+    // redirect that mail first, or this message would overtake it.
     if (userId !== undefined) {
       for (const former of formerIds) {
         this.dispatch({ kind: 'replaced', userId, former, to })
@@ -116,7 +125,10 @@ export class Outbox {
     }
   }
 
-  /** Resolves to false if the envelope is not an acknowledgement of our mail. */
+  /**
+   * Tries to decrypt an envelope as an acknowledgement of our mail, with each key that we have
+   * handed out for that purpose. Resolves to false if none fits.
+   */
   async readAcknowledgement(envelope: Uint8Array): Promise<boolean> {
     const { host } = this.#context
 
@@ -151,8 +163,9 @@ export class Outbox {
       }
     })
 
-    // Mail to our own identity goes only to our other devices. No device may have the identity's
-    // own id, which the machine uses for a user's next login.
+    // This device is left out, so that mail to our own identity goes only to our other devices. A
+    // device with the identity's own id is left out too, because the machine reserves that id for
+    // mail that waits for a user's next login.
     const ownDevice = peerIdText(state.device)
     return {
       devices: list.devices.filter((id) => id !== ownDevice && id !== to) as PeerId[],
@@ -200,7 +213,8 @@ export class Outbox {
     const { host, users } = this.#context
     const listing = await this.listDevices(to).catch(host.report.failure('listing devices'))
 
-    // The user may have replaced the identity that we remember, which removes all its devices.
+    // An empty list may mean that the user has replaced this identity, which removes all of its
+    // devices. We look the user up again, and redirect the mail if there is a new identity.
     if (userId !== undefined && listing?.devices.length === 0) {
       const user = await users
         .find(userId, { isFresh: true })
@@ -242,8 +256,9 @@ export class Outbox {
   }
 
   /**
-   * Loads the plaintexts of a batch, and splits them into parts. It stops at a message that has
-   * left the outbox, because the receiver would make the next one wait for it.
+   * Loads the plaintexts of a batch, and splits them into parts. If a message has left the outbox
+   * meanwhile, the batch ends before it. The later messages name it as their predecessor, so the
+   * receiver would hold them while it waits for a message that never comes.
    */
   async #readParts({ headings }: Batch): Promise<Part[]> {
     const { storage } = this.#context.state
@@ -270,8 +285,9 @@ export class Outbox {
   }
 
   /**
-   * Reads our mailboxes over HTTP. A quiet socket would prove nothing, because it may have died
-   * while the device slept, or be held up by a full inbox.
+   * Fetches the acknowledgements that are waiting in our mailboxes, when the machine needs to be
+   * sure that it has missed none. This uses HTTP, because a quiet socket proves nothing: it may
+   * have died while the device slept, or be paused by a full inbox.
    */
   async #catchUp(): Promise<void> {
     const { state, servers } = this.#context

@@ -1,5 +1,9 @@
-// Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and
-// the access key for its contacts. Both are stored on this device before they are published.
+// Publishes what other peers need to write to this client's mailbox at one edge. mailboxes.ts has
+// one publisher for each edge. All keys are stored on this device before they are published.
+//
+// *Prekeys* are the public keys with which a sender starts an encrypted session while we are
+// offline: a *signed* prekey, which is rotated, and a stock of *one-time* prekeys. The *access key*
+// lets our contacts write to the mailbox without a proof of work.
 //
 // The mailbox reports its signed prekey on each connection, and we publish whenever that is not our
 // newest one. This one rule covers rotation, further edges, restored storage, and a mailbox that
@@ -144,8 +148,8 @@ export class PrekeyPublisher {
       return this.#pending
     }
 
-    // If the mailbox lacks our signed prekey, it always gets that. New one-time prekeys are
-    // limited.
+    // A mailbox that lacks our newest signed prekey always gets it. New one-time prekeys are added
+    // only if the last batch is at least `MAIL_REPLENISH_MS` old.
     const mayReplenish = nowMs() - this.#madeAtMs >= MAIL_REPLENISH_MS
     const isCurrent = await this.#isNewest(stock.signedPrekey)
     if (!isCurrent) {

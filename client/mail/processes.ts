@@ -2,9 +2,10 @@
 // ends at the process, so they travel through the identity's storage, which is already shared,
 // encrypted and ordered.
 //
-// Each client takes the lowest free member number, and holds a lock of that name. It has a queue,
-// which the clients of other processes fill, and which it empties. A member whose lock is free has
-// crashed, and whoever notices that deletes its queue. A process that is alone writes no messages.
+// Each client becomes a *member* by taking the lowest free number, and holds a lock named after
+// that number. Each member has a queue in storage, which clients in other processes write to and
+// which it reads and empties. If a member's lock is free, its process has crashed, and whoever
+// notices deletes its queue. A process that is alone writes no messages.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -147,7 +148,8 @@ export class ProcessChannel<Message> {
   async #read(): Promise<void> {
     const member = await this.#join()
 
-    // The members are read after the queue, so that we can answer every sender.
+    // We read the list of members after the queue, so that it includes the sender of every batch
+    // and our replies reach them all.
     const batches = await this.#storage.list(queueFolder(member))
     await this.#findOthers()
 
@@ -193,7 +195,9 @@ export class ProcessChannel<Message> {
     await this.#storage.commit(changes)
   }
 
-  /** If we can take a member's lock, its process has ended. */
+  /**
+   * Removes the members whose process has ended, which shows in our being able to take their lock.
+   */
   async #forgetEndedMembers(): Promise<void> {
     for (const member of this.#others) {
       const unlock = this.#processes.tryLock(memberLock(member))

@@ -1,5 +1,6 @@
-// Stores each receipt until a listener in some tab has had it, so that an outcome is not lost to a
-// reload, or because it arrived before the application was listening.
+// A *receipt* tells the application what became of a message that it sent. The leader (the one tab
+// of this device that stores mail) keeps each receipt until a listener in some tab has had it. So
+// an outcome is not lost to a reload, or because it arrived before the application was listening.
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
@@ -8,10 +9,13 @@ import { nowMs } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { RECEIPTS, type StoredReceipt } from './storage.ts'
 
-/** An application may never listen for receipts, so older or further ones are dropped. */
+/** An application may never listen for receipts, so we limit their age and their number. */
 const RECEIPT_LIFETIME_MS = MAIL_TTL_MS
 const RECEIPTS_MAX = 100_000
-/** After an absence, the application gets this long to add its listeners. */
+/**
+ * Stored receipts may have expired while the application was closed. None is dropped for its age
+ * during this time after the start, so that the application can still add its listeners.
+ */
 const STARTUP_MS = MINUTE_MS
 
 interface Outcome {
@@ -31,7 +35,8 @@ export class Receipts {
   constructor(context: LeaderContext, stored: readonly StoredReceipt[]) {
     this.#context = context
 
-    // `order` identifies a receipt. Counting from the date avoids the numbers of deleted ones.
+    // `order` identifies a receipt, so a new leader must not reuse the number of a deleted one.
+    // Starting no lower than the current time in milliseconds avoids that.
     this.#lastOrder = Math.max(stored.at(-1)?.order ?? 0, context.state.dateMs())
 
     for (const receipt of stored) {
@@ -44,7 +49,8 @@ export class Receipts {
     const { id, to, userId, channel } = message
     const receipt = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }
 
-    // The backend has no listeners, and needs a receipt only to fail a call that is still waiting.
+    // The application's server (the backend) has no receipt listeners, so its receipts are not
+    // stored. They are still announced, because a failure must reject a `send()` that is waiting.
     if (this.#context.users.isBackend) {
       journal.afterCommit(() => this.#context.announce({ kind: 'receipt', receipt, failure }))
       return

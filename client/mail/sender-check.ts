@@ -1,16 +1,15 @@
-// Decides under which user each received message reaches the application.
+// Works out which user has sent each received message, and whether the application may see it.
+// inbox.ts calls `check`, and is told to admit, hold or refuse the message.
 //
-// On a closed edge, mail must come from a user's pinned key or from a guest. Any other message is
-// held. It stays in the inbox meanwhile, where it counts as unheard, so that it survives a reload
-// and other mail can pass it. Mail from the new key of a verified user waits for the application to
-// approve that key. Mail from an unknown key is refused after a minute, which its sender learns
-// from a `failed` receipt.
+// On an edge whose users log in, mail must come from a guest or from a user's *pinned* key, which
+// is the one that this device remembers for that user. Any other message is held. It stays in the
+// inbox, so that it survives a reload, but other mail can pass it. Mail from the new key of a
+// verified user waits for the application to approve that key. Mail from an unknown key is refused
+// after a minute, which its sender learns from a `failed` receipt.
 //
-// A thief can go on writing with a replaced key, because puts are anonymous. So such a key counts
-// only for what the mailbox had stored before the replacement.
-//
-// An edge is *closed* if its users log in. A *pinned* key is the one that this device remembers for
-// a user, and a message is *unheard* while no listener can take it.
+// A user may have replaced a key because it was stolen. A mailbox cannot see who writes to it, so
+// the thief can go on sending with that key. We therefore accept a replaced key only for messages
+// that the mailbox had stored before the replacement.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -20,7 +19,10 @@ import type { Sender } from '../users/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 
-/** A sender may still be enrolling, so we ask this many times, which takes about a minute. */
+/**
+ * The user directory may not know a sender yet because it is still registering its key. We give up
+ * after this many `unknown` answers, which takes about a minute.
+ */
 const UNKNOWN_ANSWERS_MAX = 6
 const RETRY_MS = 2_000
 const RETRY_MAX_MS = 20_000
@@ -85,7 +87,10 @@ export class SenderCheck {
     this.#closing.abort()
   }
 
-  /** A room has named the user of a link, so such a message need not wait for the directory. */
+  /**
+   * If the message came over a link, the room has already told us the sender's user, which saves a
+   * lookup. Returns undefined if the directory has to be asked after all.
+   */
   #namedByRoom({ from, via }: InboxMessage): Sender | undefined {
     const { links, users } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
@@ -130,7 +135,10 @@ export class SenderCheck {
     }
   }
 
-  /** A directory that fails is asked for as long as it takes, so that an outage loses no mail. */
+  /**
+   * Looks the sender up until it is known, or has been reported as unknown too often. Failed
+   * lookups do not count towards that limit, so an outage never causes mail to be refused.
+   */
   async #awaitVerdict(from: PeerId): Promise<Sender | undefined> {
     const { signal } = this.#closing
     let unknownAnswers = 0
@@ -186,7 +194,8 @@ function isAdmitted(sender: Sender | undefined, { storedAtMs }: InboxMessage): b
     return isKnown(sender)
   }
 
-  // A message from a link has no time from the edge, so it cannot show that it came in time.
+  // Only a mailbox records when it stored a message. One that came over a link has no such time, so
+  // it cannot show that it was sent before the key was replaced.
   return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
 }
 

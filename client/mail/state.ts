@@ -1,6 +1,10 @@
-// Mail's keys: the sessions and access key of each peer's devices, and this client's own keys.
-// Setters update memory and add the same change to a commit. Updates are serialized, so that a
-// session's state never forks.
+// Holds mail's cryptographic state in the leader, the one tab of this device that stores mail. For
+// each device of a peer, that is our *sessions* with it (ratchet states) and its *access key*
+// (which lets us write to its mailbox without a proof of work). For this device, it is our own
+// access key and our *prekeys*, with which others start sessions.
+//
+// Each setter updates memory, and adds the same change to a `changes` map that the caller commits.
+// Updates run one at a time, so that two of them never advance a session from the same state.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -33,7 +37,10 @@ import { type Storage, wallClockMs } from '../core/index.ts'
 import { Journal } from './journal.ts'
 import { ACCESS_KEY, type Changes, OWN_PREKEYS, PEERS, type PeerState } from './storage.ts'
 
-/** The mailbox tag of a device that we have not seen in a list yet. */
+/**
+ * A device list has a *tag* for each mailbox, which changes when the mailbox loses its contents.
+ * This value stands for a device that we have not seen in a list yet.
+ */
 const NO_MAILBOX_TAG = ''
 
 export class MailState {
@@ -112,7 +119,8 @@ export class MailState {
       this.setPrekeys(forgetOldPrekeys(this.#prekeys, dateMs), changes)
 
       for (const [address, peer] of [...this.#peers]) {
-        // If only one session has been used for this long, no message can arrive in the others.
+        // We may have several sessions with a device. Once the same one has been in use for as long
+        // as an envelope can be delayed, no message can arrive in the others, so they are erased.
         const isSettled = peer.settledAtMs + MAIL_LATE_MS < dateMs
         const sessions = isSettled
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
@@ -194,7 +202,8 @@ export class MailState {
     const before = this.peer(address)
     const after = { ...before, ...fields }
 
-    // The most recently used session comes first. We record since when it has been the same one.
+    // `settledAtMs` records since when the same session has been the most recently used one, which
+    // is the first in the list. `eraseExpiredKeys` needs that to erase the others.
     const [formerSession] = before.sessionRecord.sessions
     const [session] = after.sessionRecord.sessions
     const isSameSession = session && formerSession && equalBytes(session.id, formerSession.id)
@@ -207,7 +216,10 @@ export class MailState {
     PEERS.write(changes, address, after)
   }
 
-  /** Stores a key from a link. That cost its sender nothing, so no other peer is evicted for it. */
+  /**
+   * Stores an access key that arrived over a link. Unlike an envelope, it has cost its sender no
+   * proof of work, so we never evict another peer to make room for it.
+   */
   saveAccessKey(address: DeviceAddress, accessKey: Uint8Array, changes: Changes): void {
     const known = this.#peers.get(address)?.accessKey
     const hasRoom = this.has(address) || this.#peers.size < MAIL_PEERS_MAX
@@ -245,7 +257,8 @@ export class MailState {
         const sessionRecord = abandonSessions(known.sessionRecord, this.dateMs())
         this.setPeer(address, { sessionRecord, envelopeIds: [] }, changes)
       } else if (list.hasRemovals && !known.sessionRecord.isStrict) {
-        // After a removal, a session that the peer began may be a thief's.
+        // The peer has removed a device, which may have been stolen, so a session that the other
+        // side began may be the thief's. From now on we send only in verified sessions.
         const sessionRecord = { ...known.sessionRecord, isStrict: true }
         this.setPeer(address, { sessionRecord }, changes)
       }

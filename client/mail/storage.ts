@@ -11,6 +11,9 @@
 //   peer/<address>       the session record and access key for one device of a peer
 //   prekeys, accessKey   this client's own keys
 //
+// A *stream* is the numbered messages from one device to one identity at one priority. A large
+// message travels in several *parts*.
+//
 // Storage is authenticated, so a record that cannot be parsed must come from another version, and
 // is ignored.
 
@@ -31,7 +34,7 @@ export type Changes = Map<string, Uint8Array | undefined>
 
 const VERSION = 1
 
-/** A folder whose entries all have the same format. */
+/** Returns functions that write and read the records under one key prefix, which share a codec. */
 function table<Value>(folder: string, codec: t.Codec<Value>) {
   const versioned = t.prefixed(VERSION, codec)
 
@@ -167,13 +170,13 @@ const PEER = t.record({
   address: text,
   /** The peer's access key, with which we can write to its mailbox without a proof of work. */
   accessKey,
-  /** True once we have written to the device. Strangers cannot push such a record out. */
+  /** True once we have written to the device. Such a record is never evicted to make room. */
   isContact: t.flag,
   /** The tag of the device's mailbox in the last list that had it, or '' if none has. */
   mailboxTag: text,
   /** When the device was first missing from its identity's list. */
   departedAtMs: maybe(t.u48),
-  /** Since when only the first of the sessions has been used. */
+  /** Since when the same session has been the most recently used one. */
   settledAtMs: t.u48,
   /** Our latest envelopes, which the device may report as unreadable. */
   envelopeIds: t.list(t.base64url(ENVELOPE_ID_BYTES), { count: t.u8 }),

@@ -1,8 +1,10 @@
-// Lends this tab's links to the leader. Two endpoints first greet each other to name their devices,
-// which they do only once there is mail between them.
+// Lets the *leader* (the one tab of this device that runs the outbox and the inbox) send and
+// receive mail over this tab's links. Every tab has one `TabLinks`, which reports its links and
+// incoming frames to the leader, and sends the leader's frames.
 //
-// A *link* is a live connection to one tab of a peer, which is called an *endpoint*. The *leader*
-// is the tab of this device that runs the outbox and the inbox.
+// A link leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so
+// before a link can carry it, the two endpoints *greet* each other with a `hello` frame that names
+// their device. They do so only once there is mail between them.
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -79,7 +81,10 @@ export class TabLinks {
     await greeted.waited
   }
 
-  /** Introduces the links to a new leader, and makes the peers repeat what the old one dropped. */
+  /**
+   * Reports this tab's links to a new leader. It also greets each peer again, which makes the peer
+   * resend the frames that the old leader may have dropped.
+   */
   leaderChanged(): void {
     for (const { endpoint, link } of this.#greeted.values()) {
       if (link !== undefined) {
@@ -126,7 +131,10 @@ export class TabLinks {
     }
   }
 
-  /** A lost frame is repeated through the mailbox, so a failure only ends the link's use. */
+  /**
+   * Sends a frame. If that fails, we only stop using the link, because whatever the peer does not
+   * acknowledge is sent again through its mailbox.
+   */
   send(endpoint: Endpoint, frame: LinkFrame): void {
     const priority = framePriority(frame)
     this.#host.peers
@@ -159,7 +167,8 @@ export class TabLinks {
       const via = getLinks(this.#host).find(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
       this.#listener.toLeader({ kind: 'linkReceived', link, via, frame })
     } else if (!this.#greeted.has(from.connectionId)) {
-      // We have forgotten this endpoint. A greeting makes it start again.
+      // The endpoint still uses a link that we have forgotten, so we do not know its device. We
+      // drop the frame and greet it again, which makes it resend.
       this.#remember(from)
       this.#sayHello(from, { wantsReply: true })
     }
@@ -203,7 +212,10 @@ export class TabLinks {
     this.send(endpoint, { kind: 'hello', wantsReply, device: this.#device })
   }
 
-  /** Links that only other features use carry no mail, or strangers could avoid proofs of work. */
+  /**
+   * True if the application's channels can reach this endpoint. A link that exists only for another
+   * feature must not carry mail, or strangers could use it to avoid the mailbox's proof of work.
+   */
   #isVisible(endpoint: Endpoint): boolean {
     return this.#port.endpointOf(endpoint)?.connectionId === endpoint.connectionId
   }

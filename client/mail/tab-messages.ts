@@ -1,5 +1,6 @@
-// The messages between the tabs of one device. The leading tab sends them to itself too, so that
-// mail works in the same way whichever tab the application or a link is in.
+// The messages between the tabs of one device. One tab, the *leader*, runs the outbox and the inbox
+// for all of them. It also sends these messages to itself, so that mail works in the same way
+// whichever tab the application or a link is in. mail.ts routes them.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'

@@ -15,7 +15,7 @@ export interface MailTabs {
 }
 
 interface Broadcast {
-  /** The sender's device id, or the id of its echo channel. */
+  /** The sender's device id, or `echoId` for an *echo*, the marker that `drain` posts to itself. */
   readonly from: string | number
   /** Absent in an echo. */
   readonly message?: TabMessage

@@ -1,6 +1,7 @@
-// Runs the queue of messages to users who could not be looked up yet
-// (protocol/mail/unaddressed.ts). It stores the messages, asks the directory, and passes them on to
-// the outbox.
+// A message to a user is *unaddressed* until we know that user's peer id, which may have to wait
+// until we are online. This file runs the queue of such messages (protocol/mail/unaddressed.ts) in
+// the leader, the one tab of this device that stores mail. It stores the messages, looks the users
+// up in the directory, and then moves the messages to the outbox.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -60,8 +61,12 @@ export class Unaddressed {
   }
 
   /**
-   * Keeps a user's messages in order, and returns false if no earlier one waits. The tab's key is
-   * ignored, because it may be only a room's word, which must not decide where the others go.
+   * Queues a message whose tab has found the recipient, if earlier messages to the same user are
+   * still waiting here, so that it cannot overtake them. Returns false if it can go straight to the
+   * outbox.
+   *
+   * The peer id that the tab has found is discarded. It may have come from a room rather than from
+   * the directory, so it must not decide where the waiting messages go.
    */
   queueBehindEarlier({ to: _to, formerIds: _formerIds, ...fields }: OutgoingMessage): boolean {
     const { id, userId } = fields
@@ -70,7 +75,7 @@ export class Unaddressed {
       return false
     }
 
-    // The tab has already sent its own copy.
+    // A tab that has found the recipient makes the `copyToSelf` copy itself.
     this.add({ ...fields, userId, copyToSelf: false })
     return true
   }

@@ -10,7 +10,10 @@ import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { Pins, Sender, Users } from '../users/index.ts'
 
-/** This is longer than the time after which a lookup falls back to the pin. */
+/**
+ * How long a receipt waits for its user to be looked up. This is long enough for a slow lookup to
+ * fall back on the *pin*, the key that this device remembers for the user.
+ */
 const RECEIPT_WAIT_MS = 3_000
 
 export class UserLookups {
