@@ -1,6 +1,6 @@
-// Founds an agreement, or checks the one that the edge presents. The *founding vertex* is the
-// signed record with which an agreement begins. Its value lists the edge's id and then the first
-// members.
+// Creates and checks the *founding vertex*, the signed record with which an agreement begins. Its
+// value lists the edge's id and then the first members. open-agreement.ts signs one if the edge has
+// no agreement for the room yet, and otherwise checks the one that the edge presents.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
@@ -27,9 +27,10 @@ export function signFounding(
 }
 
 /**
- * Checks that the agreement was founded with the expected members and validators. If a stranger had
- * founded it as its only validator, that stranger could still forge proofs after adding the
- * expected ones.
+ * Resolves to true if the agreement's first members and validators (the members who vote) are the
+ * ones in the options, or if the options name none. Checking only the current members would not be
+ * enough: a stranger could found the agreement as its only validator, add the expected members
+ * later, and still forge proofs that start from the founding vertex.
  */
 export async function hasFirstMembers(
   { waypost }: FeatureHost,

@@ -1,4 +1,8 @@
-// Lets the members of a room or network make final decisions, whose proofs can be verified offline.
+// The entry point of the agreement feature, with which the members of a room or network vote on
+// proposals. Each decision is final, and has a proof that can be verified offline.
+//
+// `openAgreement` validates the options and returns a handle. All handles for the same room share
+// one `OpenAgreement` (open-agreement.ts), which does the work.
 
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -180,7 +184,11 @@ async function derivePasswordTag(
   return passwordTag(suite.hash, key)
 }
 
-/** Returns a client's open agreements, all of which get its messages and link changes. */
+/**
+ * Returns the set of a client's open agreements. The first call subscribes to the client's messages
+ * and link changes, and passes them to every agreement in the set. Each agreement ignores the
+ * messages that are not its own.
+ */
 const getOpenAgreements = oncePer((host: FeatureHost) => {
   const open = new Set<OpenAgreement>()
 

@@ -1,5 +1,10 @@
-// Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what
-// it has signed. Tasks run one at a time.
+// Runs the member machine (protocol/agreement/member), which follows an agreement's decisions and
+// votes on proposals. `OpenAgreement` owns this class. It verifies incoming messages for the
+// machine, signs its votes, and stores its state. Those steps are asynchronous, so they run as
+// tasks in one queue, which keeps them in order.
+//
+// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one. The
+// *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
 // ledger names the device, and among that device's tabs a storage lock picks one. The others only
@@ -65,7 +70,11 @@ export interface MemberOwner {
   lostLock(): void
 }
 
-/** The stored form of a `VotingRecord`. `voted` and `lock` are empty if the record has none. */
+/**
+ * The stored form of a `VotingRecord`, which keeps us from contradicting our own votes after a
+ * reload. Its `lock` is the certificate that we are locked on in the two-phase vote, and has
+ * nothing to do with the storage lock. `voted` and `lock` are empty if the record has none.
+ */
 const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
 
 export class RunningMember {
@@ -87,12 +96,16 @@ export class RunningMember {
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
   /**
-   * Fails once another tab has taken over the voting. A vote is stored before it is sent, so a
-   * stale tab cannot contradict that tab.
+   * Writes the voting record to storage. Once this tab holds the voting lock, the function is
+   * replaced by a fenced one, which fails if another tab has since taken over. Every vote is stored
+   * before it is sent, so a tab that has lost the lock cannot send a conflicting vote.
    */
   #commitRecord: Storage['commit']
   #isClosed = false
-  /** False while we load the history, on which we could not have voted. */
+  /**
+   * True once we have all the decisions that the edge has. The decisions before that are history,
+   * on which we could not have voted, so the metrics do not count them as missed votes.
+   */
   #isCaughtUp = false
   /** The number of the last decision on which we have voted. */
   #lastVotedNumber = 0
@@ -106,7 +119,8 @@ export class RunningMember {
 
     this.#enqueue(() => this.#updateVotingDevice().then(() => this.#loadDecisions()))
 
-    // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
+    // Tabs with the same identity share a key, so only the tab that holds this lock may vote. We
+    // may wait a long time for it, so we reload the decisions that its last holder has stored.
     this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
       if (this.#isClosed) {
         return unlock()
@@ -163,7 +177,8 @@ export class RunningMember {
       await this.#dispatch({ kind: 'message', from, message })
 
       if (message.kind === 'head' && from === EDGE) {
-        // `head` ends the edge's response to `sync`, and says which decision it is working on.
+        // We ask the edge for the decisions that we lack with `sync`. Its response ends with
+        // `head`, which holds the number of the decision that is currently being voted on.
         this.#isCaughtUp ||= message.number <= this.machine.ledger.number
         this.#owner.report(message)
       }
@@ -298,7 +313,7 @@ export class RunningMember {
     }
   }
 
-  /** Works out whether this device votes on the current decision. */
+  /** Updates `canVote` if the ledger now names a different device for this member's vote. */
   async #updateVotingDevice(): Promise<void> {
     const { ledger, self } = this.machine
     const device = ledger.deviceOf(self)
@@ -329,8 +344,9 @@ export class RunningMember {
     for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
 
-      // Another tab may have stored a later checkpoint, whose certificates were not signed by our
-      // current members.
+      // Another tab may have skipped ahead, and stored certificates from a later list of validators
+      // than the one we know. We stop at a certificate whose number of votes does not match our
+      // quorum.
       if (message.votes.length !== this.machine.ledger.epoch.quorum) {
         return
       }

@@ -108,9 +108,10 @@ export async function areExactly(
 }
 
 /**
- * Resolves to the members and validators in canonical order, and to the device of each validator.
- * Current validators keep their device. A new one gets the one that is in the room, or else the one
- * that the directory saw last, or else the one that generated its identity.
+ * Resolves to the sorted ids of the members and validators, and to the device of each validator. A
+ * current validator keeps its device. For a new one, we take the device that is in the room now. If
+ * there is none, we take the device that the edge's user directory saw last, and failing that, the
+ * device that generated the validator's identity.
  */
 export async function resolveMembership(
   { waypost, self, edge }: FeatureHost,
@@ -149,8 +150,9 @@ export async function resolveMembership(
 }
 
 /**
- * Returns the validators who stay members, or undefined if no list of validators is in force.
- * Adding a member must not hand out a vote by accident.
+ * Chooses the validators when the caller changes the members without naming any. If the current
+ * list names validators, those who remain members are kept, so that a new member does not get a
+ * vote by accident. Otherwise returns undefined, which means that all members vote.
  */
 function remainingValidators(members: readonly string[], ledger?: Ledger): string[] | undefined {
   return ledger?.epoch.namesValidators
@@ -173,8 +175,9 @@ export async function isThisDevice({ waypost, self }: FeatureHost, name: string)
 }
 
 /**
- * Shortens a device id to the size of a connection id. The first bit is set, because the original
- * device owns every name without it.
+ * A member list names a device either by one of its connection ids, or by a device id that this
+ * function has shortened to the same size. It sets the first bit, because every name without that
+ * bit belongs to the device that generated the identity.
  */
 function toDeviceName(deviceId: string): string {
   const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, SESSION_BYTES)

@@ -1,5 +1,7 @@
-// An agreement that this client has open. This module loads the agreement from the edge or founds
-// it there, and implements the public API on top of the member machine.
+// An agreement that this client has open. index.ts creates one for each room. It opens a socket to
+// the edge, and loads the agreement from there, or founds it if there is none. It then passes the
+// messages from the edge and from peers to `RunningMember` (member.ts), which votes, and turns its
+// reports into events. `Proposals` (proposals.ts) tracks the calls that await a decision.
 //
 // The *founding record* is the signed list of first members, whose hash is the agreement's id. The
 // edge sends it in the *welcome*, the first frame on the socket. *Validators* are the members who
@@ -56,8 +58,8 @@ import {
 import type { Scope } from './scope.ts'
 
 /**
- * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
- * its own.
+ * Another feature, such as the DAG, that makes its own decisions under a reserved key. It takes the
+ * application's place for that key, and is asked to approve every proposal, including its own.
  */
 export interface Claimant {
   /** The agreement needs the feature's approval of this proposal. */
@@ -162,8 +164,8 @@ export class OpenAgreement {
   // ---- the socket to the edge -------------------------------------------------------------------
 
   #receiveFromEdge(bytes: Uint8Array): void {
-    // Reconnecting after this refusal is pointless, because we would just resend the refused
-    // proposal.
+    // The edge has run out of quota. If we reconnected, we would only resend the proposal that it
+    // has just refused, so we close the agreement instead.
     if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
       const problem = 'the edge cannot store the agreement, because a quota is used up'
       this.#resource.end(new WaypostError('quota', problem))
@@ -172,7 +174,8 @@ export class OpenAgreement {
 
     const frame = tryDecode(EDGE_FRAME, bytes)
 
-    // After any other refusal, the edge closes the socket with the same code.
+    // Other refusals do not decode as an `EDGE_FRAME`. We can ignore them, because the edge then
+    // closes the socket with the same code.
     if (frame === undefined) {
       return
     }
@@ -199,7 +202,8 @@ export class OpenAgreement {
       const list = await resolveMembership(this.#host, { members, validators }, endpoints)
       const vertex = await signFounding(this.#host, { room, edge: welcome.edge }, list)
 
-      // The edge answers with a second welcome, which holds whichever record arrived first.
+      // Several peers may try to found the agreement at once. The edge keeps the first record that
+      // it receives, and answers with a second welcome that holds it.
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
 
@@ -220,8 +224,9 @@ export class OpenAgreement {
       return this.#setConnected(true)
     }
 
-    // While we are still opening, that fails. If the agreement is already open, the edge has
-    // changed its record, and we carry on over direct links.
+    // The edge has presented the wrong founding record, or none. If we are still opening,
+    // `openAgreement` rejects. If the agreement is already open, the edge has lost or replaced the
+    // record, so we stop using the edge, report the problem, and carry on over direct links.
     const error = unexpectedAgreementError(founding ? 'a different' : 'no', name)
     if (this.#parts === undefined) {
       throw error
@@ -431,7 +436,9 @@ export class OpenAgreement {
         const { validators, ...callOptions } = updateOptions
         checkMembership('updateMembers', { members, validators })
 
-        // A list that is decided during the lookups must count as a conflict.
+        // A proposal records the newest decision that its proposer had seen. We read that number
+        // before the asynchronous lookups, so that if another member list is decided meanwhile,
+        // ours is refused as a conflict instead of overwriting it.
         const seen = ledger.number - 1
         const endpoints = this.#scope.endpoints()
         const list = await resolveMembership(this.#host, { members, validators }, endpoints, ledger)

@@ -72,8 +72,9 @@ export function toDecision(
       )
     }
 
-    // The proof has one certificate for each change of members after the anchor, so that a verifier
-    // can follow who was entitled to vote.
+    // A verifier trusts only the *anchor*, which is the member list with the given id. The proof
+    // has one certificate for each later change of members, so that the verifier can follow who was
+    // entitled to vote.
     const anchor = memberChanges[index]?.vertex ?? founding
     return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
   }
@@ -196,9 +197,9 @@ export class Proposals {
   }
 
   /**
-   * Adds a handle's `approve` function until the handle closes. Once there has been such a
-   * function, we abstain while there is none, so that closing a dialog's handle does not approve
-   * everything.
+   * Registers a handle's `approve` function until that handle closes. If no handle has ever had
+   * one, proposals are approved by default. Once a handle has had one, we abstain whenever none is
+   * registered. Otherwise, closing the handle of a confirmation dialog would approve everything.
    */
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
     if (approve === undefined) {
@@ -278,9 +279,10 @@ export class Proposals {
     const { self, ledger } = this.#member.machine
     this.#abortObsoleteRequests()
 
-    // Besides our own proposals and housekeeping, only a network's member list is approved
-    // automatically. We do not trust the edge's proposals in a room, where the edge could be posing
-    // as a member.
+    // Three kinds of proposal are approved without asking the application: our own, housekeeping
+    // (moving a vote to another device, or withdrawing a proposal), and the member list of a
+    // network, which only the edge proposes. In a room, the edge's proposals get no such trust,
+    // because the edge could be posing as a member.
     const isNetworkList = ledger.isNetworkWide && vertex.key === 'members'
     if (vertex.proposer === self || isNetworkList || isHousekeeping(vertex.key)) {
       return this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
@@ -295,8 +297,9 @@ export class Proposals {
     this.#unanswered.add(vertex)
     request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
 
-    // Supernodes need explicit approval, or a single member could change the topology of the whole
-    // network.
+    // Without an `approve` function, we approve everything except a list of supernodes (the
+    // preferred hubs of the network). Otherwise a single member could change the whole network's
+    // topology.
     const pendingAnswers =
       this.#answeredBy === 'default'
         ? [!this.#isSupernodesKey(vertex.key)]

@@ -1,5 +1,6 @@
-// What differs between the agreement of a room and the agreement of a whole network: where the
-// members meet, and which decisions the client applies by itself.
+// An agreement belongs either to one room or to a whole network. A `Scope` hides the differences
+// from open-agreement.ts: the room in which the members meet, and the decisions that the client
+// applies by itself. The members of a network meet in a hidden room.
 
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'

@@ -1,4 +1,6 @@
-// Implements `compute.average` by hosting the averaging machine (protocol/compute/averaging).
+// Implements `compute.average`, which averages a vector with those of the other peers. The
+// averaging machine (protocol/compute/averaging) runs the rounds. This file passes it the calls,
+// frames and peer changes, and settles each call when its round ends.
 //
 // A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
 // different peers, are averaged together.
@@ -103,7 +105,8 @@ export class Averages {
       const call = { ...Promise.withResolvers<Vector>(), name }
       this.#calls.set(tag, call)
       signal.addEventListener('abort', () => {
-        // This call has already ended, and a later one may be using the tag.
+        // If this call has already ended, a later call may be using the same tag, and we must not
+        // abort that one.
         if (this.#calls.get(tag) !== call) {
           return
         }

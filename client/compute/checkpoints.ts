@@ -1,5 +1,9 @@
-// Implements `compute.save` and `compute.load`. Checkpoints are stored in the DHT and replicated to
-// other peers in the room.
+// Implements `compute.save` and `compute.load`. A *checkpoint* is a saved vector, which is stored
+// in the DHT and identified by the hash of its content (its CID).
+//
+// The DHT stores small content at the edge, but larger content only on this device. To keep a large
+// checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
+// Each of them downloads and stores a copy, and answers with `replicated`.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
@@ -100,8 +104,8 @@ export class Checkpoints {
       }
     })
 
-    // After a reload, the DHT starts serving its stored content only on first use, so trigger that
-    // now.
+    // The DHT is loaded on its first use, and serves no stored content until then. If an earlier
+    // session has stored checkpoints, we make an arbitrary query, so that peers can download them.
     this.#listStored()
       .then(([first]) => first && this.#dht.providers(first.cid))
       .catch(host.report.failure('serving stored checkpoints'))
@@ -122,7 +126,8 @@ export class Checkpoints {
       const others = this.#peers.list.map(({ connectionId }) => connectionId)
       const failed: string[] = []
 
-      // Each copy goes down the same list of peers until one of them has stored the checkpoint.
+      // The copies are made in parallel. Each takes the next peer from the shared list, until one
+      // of them has stored the checkpoint or the list is empty.
       const copy = async () => {
         for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
           if (await this.#requestReplica(peer, cid, limits.signal)) {
@@ -137,7 +142,8 @@ export class Checkpoints {
 
       const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
       const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
-      // Having too few peers is no failure, but a refusal by one that is still here is.
+      // If the room simply has too few peers, `save` succeeds with fewer copies. It fails only if a
+      // copy is missing and a peer that failed to make one is still here.
       const lacksCopies = copies.includes(false)
       if (lacksCopies && failed.some(isPresent)) {
         throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
@@ -165,8 +171,9 @@ export class Checkpoints {
   }
 
   /**
-   * Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer
-   * has `REPLICATION_TIMEOUT_MS` to make its copy.
+   * Runs `work` until the caller aborts, the timeout passes or compute closes. There is no default
+   * timeout, because each step has its own: a DHT transfer times out when it stalls, and a peer has
+   * `REPLICATION_TIMEOUT_MS` to make its copy.
    */
   #withLimits<Result>(
     what: string,

@@ -1,4 +1,8 @@
-// Implements `compute.map` by hosting one job machine (protocol/compute/tasks) per call.
+// Implements `compute.map`. Each call is a *job*, with one *task* for each input. A job machine
+// (protocol/compute/tasks) assigns the tasks to peers, and compares the results of the `copies`
+// peers that run each task. This file sends the tasks, collects the results, and calls the
+// application's callbacks. If the application names the job, the results are also saved, so that
+// the job can resume after a reload.
 
 import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
@@ -166,10 +170,12 @@ export class Jobs {
           addResult(index, effect.data, assignees.get(effect.peer))
           return saveAndReport(index, effect.data)
 
+        // The machine no longer trusts a result that it had accepted.
         case 'revoke':
           results.delete(index)
           return saveAndReport(index)
 
+        // The peer has returned a wrong result, so we cancel its other tasks for this job.
         case 'distrust': {
           const from = assignees.get(effect.peer) as ComputePeer
           peers.send(effect.peer, { kind: 'drop', job })

@@ -1,5 +1,6 @@
-// Tracks which room members have opened compute, and carries the frames between them. Members first
-// exchange `hello` frames as ordinary messages. All other frames are sent on streams.
+// Tracks which room members have opened compute, and carries the frames between them on behalf of
+// averages.ts, jobs.ts, checkpoints.ts and worker-pool.ts. Members first exchange `hello` frames as
+// ordinary messages. All other frames are sent on streams, which are opened on first use.
 //
 // A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
 // received. Peers are named by their connection ids.
@@ -72,7 +73,10 @@ interface Peer {
   readonly streams: Set<WaypostStream>
   readonly writers: Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>
   unsentBytes: number
-  /** The hold on the link to this peer. `link` is its result, once it has resolved. */
+  /**
+   * The result of `hold()`, which keeps a direct link to this peer open once we average with it.
+   * `link` is set when the promise resolves.
+   */
   held?: Promise<HeldLink | undefined>
   link?: HeldLink
 }
@@ -391,7 +395,8 @@ export class Peers {
     peer.streams.add(stream)
     peer.writers.set(name, writer)
 
-    // Start with a hello, because the stream may overtake our answer to the peer's greeting.
+    // Every stream begins with a hello, which tells the peer what room it is for. The hello also
+    // introduces us, in case the stream arrives before our answer to the peer's greeting.
     const greeting = writeFrame(writer, this.#createHello('response'))
     Promise.all([greeting, writer.closed]).catch(() => this.#remove(peer))
 

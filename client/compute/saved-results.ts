@@ -26,8 +26,9 @@ export class SavedResults {
   }
 
   /**
-   * Opens a job's results and deletes expired jobs. The job's id is a hash that includes the task
-   * and its inputs, so a call with different inputs starts afresh.
+   * Opens a job's results and deletes expired jobs. `call` holds the job's name, the task's name
+   * and the number of copies. The job's id is a hash of those and of the inputs, so a call that
+   * differs in any of them starts afresh.
    */
   static async open(
     host: FeatureHost,

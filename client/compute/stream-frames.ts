@@ -16,7 +16,10 @@ const LENGTH_BYTES = 4
 /** For data below this size, a copy is cheaper than a second write. */
 const SMALL_DATA_BYTES = KIB
 
-/** `data` is always the last field of a frame, so it can be written without being copied. */
+/**
+ * Writes one frame. `data` is always the last field of a frame, so we can encode the frame without
+ * it, and then write large data separately instead of copying it.
+ */
 export async function writeFrame(
   writer: WritableStreamDefaultWriter<Uint8Array>,
   frame: Frame,
@@ -42,6 +45,7 @@ export async function* readFrames(
 ): AsyncGenerator<Frame, void> {
   const reader = readable.getReader()
   // The callback returns the size of the whole frame, or undefined if its prefix is incomplete.
+  // `badValue()` throws a `WireError`.
   const splitter = new FrameSplitter(LENGTH_BYTES, (header) => {
     if (header.length < LENGTH_BYTES) {
       return undefined

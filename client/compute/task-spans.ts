@@ -1,11 +1,15 @@
-// Traces tasks. The job's owner has a span from each assignment to its result, and the peer that
-// runs the task has one from its arrival to its answer.
+// Records tracing spans for the tasks of `compute.map`, by watching the frames that peers.ts sends
+// and receives. The *owner*, which is the peer that called `map`, has a span from each assignment
+// to its result. The peer that runs the task has one from the task's arrival to its answer.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { SpanOutcome } from '../core/internals.ts'
 
-/** A peer could send tasks that nobody answers, for example to a client without workers. */
+/**
+ * Maximum number of open spans in each role. Without a limit, they would pile up if a peer sent
+ * tasks that are never answered, for example to a client without workers.
+ */
 const OPEN_SPANS_MAX = 1_024
 
 /** Watches the frames that pass between this client and its peers, itself included. */
@@ -32,7 +36,11 @@ export class TaskTracer {
   }
 }
 
-/** Tasks and drops travel in one direction, and results in the other. */
+/**
+ * Starts or ends the spans that a frame affects. `forward` holds the spans of tasks that travelled
+ * in the same direction as this frame, and `backward` those that travelled the other way, which are
+ * the ones that a result answers. A `drop` frame cancels a job.
+ */
 function observe(peer: string, frame: Frame, forward: TaskSpans, backward: TaskSpans): void {
   if (frame.kind === 'task') {
     forward.start(peer, frame)
@@ -43,7 +51,7 @@ function observe(peer: string, frame: Frame, forward: TaskSpans, backward: TaskS
   }
 }
 
-/** The open spans of one end, by the peer at the other end. */
+/** The open spans of this client in one role: as the owner of tasks, or as their worker. */
 class TaskSpans {
   readonly #host: FeatureHost
   readonly #isSender: boolean

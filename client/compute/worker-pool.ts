@@ -26,7 +26,10 @@ type WorkerMessage =
 
 interface Thread {
   readonly worker: Worker | NodeWorker
-  /** Stack traces are not sent to peers, because they reveal this page's file paths. */
+  /**
+   * True if the current task is our own. Only then does an error include its stack trace, which
+   * would reveal this page's file paths to another peer.
+   */
   isRunningOurTask: boolean
 }
 
@@ -34,7 +37,7 @@ export class WorkerPool {
   readonly #peers: Peers
   readonly #createWorker: () => Worker | NodeWorker
   readonly #runner: MachineRunner<SchedulerInput, SchedulerEffect>
-  /** Keyed by the scheduler's numbers for them. */
+  /** The running workers, keyed by the number that the scheduler gave each of them. */
   readonly #threads = new Map<number, Thread>()
 
   constructor(peers: Peers, createWorker: () => Worker | NodeWorker, workersMax: number) {

@@ -1,10 +1,10 @@
-// Signs and verifies requests for a circuit between two peers. A request passes through the
-// relay that it names. Without the signature, any relay could occupy the receiver with a forged
-// request, and so make the relay that was really chosen appear to fail.
+// Signs and verifies the requests with which circuits.ts opens a *circuit*, which is a path between
+// two peers through a third peer, the relay. A request travels through the relay that it names. If
+// it were not signed, any peer could forge a request that names itself as the relay. The receiver
+// would then use that circuit, and the relay that was really chosen would appear to fail.
 //
-// A circuit is a path between two peers that leads through a third peer, the relay. `from`, `to`
-// and `relay` are endpoint keys. Each request has a number, so that the relay cannot replay an old
-// one.
+// `from`, `to` and `relay` are endpoint keys, which each identify one connection of a peer. Each
+// request has a number, so that the relay cannot replay an old one.
 
 import {
   parseEndpointKey,

@@ -1,11 +1,14 @@
 // Circuits connect two peers while the edge is unreachable. A third peer, which has direct links to
 // both, forwards their encrypted records (forwarder.ts). This file manages our ends of circuits.
 //
-// The members of a room choose their relay peer with protocol/connections/relay-table.ts. In an
-// overlay, it is the neighbour that introduced the two. Neither is trusted: a circuit opens only
-// for a request that the other end has signed, and WebRTC signals travel inside the encrypted link.
+// There are two kinds of circuit. Two members of a room (`roomRequest`) use the relay peer that the
+// relay table (protocol/connections/relay-table.ts) chooses on each tick. Two peers in an
+// *overlay*, which is a mesh of direct links (`overlayRequest`), use the neighbour that introduced
+// them to each other. The relay peer is never trusted: a circuit opens only for a request that the
+// other end has signed, and WebRTC signals travel inside the encrypted link.
 //
-// Peers are identified by their endpoint keys. A *neighbour* is a peer to which we hold a direct
+// Peers are identified by their endpoint keys, which combine a peer id and a connection id. A
+// *neighbour* is a peer to which we hold a direct link, and a *record* is an encrypted packet of a
 // link.
 
 import {
@@ -89,7 +92,10 @@ export class Circuits {
 
   // ---- opening and sending ----------------------------------------------------------------------
 
-  /** Returns undefined if the peer is blocked, or if an overlay can already reach it. */
+  /**
+   * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
+   * peer is blocked, or if the circuit is for an overlay and the peer is already reachable.
+   */
   #openEnd(peer: string, route: CircuitRoute, kind: RequestKind): OpenCircuit | undefined {
     const send = async (as: 'relay' | 'signal', bytes: Uint8Array) => {
       if (as === 'signal') {
@@ -184,7 +190,8 @@ export class Circuits {
 
     // We have no circuit to the peer, or ours leads through another relay.
     if (circuit?.route.relay !== relay) {
-      // An overlay does not probe its circuits, so the other end has to be told.
+      // The other end still believes that this circuit is open. If it is an overlay's circuit, no
+      // probe would reveal the mistake, so we answer with `closed`.
       if (as === 'record' && this.#isNeighbour(relay)) {
         this.#sendThrough(relay, peer, 'closed', NO_BYTES)
       }
@@ -288,7 +295,10 @@ export class Circuits {
     }
   }
 
-  /** A circuit may pass through only one relay peer, so both of its hops must be direct. */
+  /**
+   * Returns true if we hold a link to the peer and that link is direct. Both hops of a circuit must
+   * be direct, because a circuit may pass through only one relay peer.
+   */
   #isNeighbour(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
@@ -324,7 +334,9 @@ export class Circuits {
     this.#table.tick(members, nowMs(), Math.random)
     this.#forwarder.offer(members.keys(), this.#table)
 
-    // The table's choice also replaces an introducer, which could otherwise impose itself.
+    // Close the room circuits that the table no longer wants. If the table has chosen a relay for a
+    // peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force
+    // itself on us as the relay by introducing the peer.
     for (const [peer, { kind, route }] of this.#open) {
       const chosen = this.#table.circuits.get(peer)
       const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
@@ -354,14 +366,18 @@ export class Circuits {
     }
   }
 
-  /** A failure needs no handling, because the table notices that the probe stays unanswered. */
+  /**
+   * Sends a probe to the other end, to check that the circuit works. A failure needs no handling
+   * here, because the relay table notices that the probe stays unanswered.
+   */
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
     const { route, end } = circuit
     route.probedAtMs = nowMs()
 
     const isAnswered = await this.#sendOverLink(peer, { kind: 'probe' })
 
-    // The probe may have taken a later circuit.
+    // If the circuit was replaced while we waited, the answer may have come through its
+    // replacement, and says nothing about this one.
     if (isAnswered && this.#open.get(peer) === circuit) {
       this.#table.answered(route)
       end.confirm(() => {

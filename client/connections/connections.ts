@@ -1,5 +1,5 @@
-// Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes
-// incoming frames to them.
+// Creates the connection pool, bandwidth shaping (traffic.ts) and circuits of one client, and
+// routes incoming frames to them and to the overlays. index.ts loads this file on first use.
 //
 // The *pool* opens and closes direct links. A *circuit* is a link that a third peer relays. An
 // *overlay* is a mesh of links among the peers that joined the same name.
@@ -83,7 +83,10 @@ export class Connections {
     }
   }
 
-  /** Passes the settings to the core's links. A slow upload turns off all duplicate sending. */
+  /**
+   * Passes the settings to the core's links. If the upload limit is low, we turn off redundancy and
+   * error correction, because both spend bandwidth on sending data twice.
+   */
   #configureLinks(): void {
     const { uploadKbps, peerUploadKbps, redundancy, errorCorrection } = this.settings
     const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
@@ -133,7 +136,8 @@ export class Connections {
         return // A probe needs no reply, because the link acknowledges it.
 
       case 'limit':
-        // Messages pass through the shaper only once the links know of it.
+        // The peer asks us to limit our sending rate. The core's links bypass `Traffic` until they
+        // have been configured, so we configure them now if the application never has.
         if (!this.#areLinksConfigured && Number.isFinite(frame.kbps)) {
           this.#configureLinks()
         }

@@ -1,8 +1,9 @@
 // The middle of a circuit. While this client is the relay peer of two others, it forwards their
 // requests and encrypted records, and shares its bandwidth equally among the senders.
 //
-// A circuit connects two peers that have no other path to each other. Peers are identified by their
-// endpoint keys, and a *neighbour* is a peer to which we hold a direct link.
+// A *circuit* connects two peers that have no other path to each other. circuits.ts manages our own
+// ends of circuits, and calls this file for those of others. Peers are identified by their endpoint
+// keys (peer id and connection id), and a *neighbour* is a peer to which we hold a direct link.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
@@ -20,8 +21,9 @@ import type { Traffic } from './traffic.ts'
  */
 const DRAIN_MS = 20
 /**
- * A slow link forwards only urgent frames. This much counts as urgent after an introduction, so
- * that the two peers can still shake hands and connect directly.
+ * On a slow link, only frames of high priority are forwarded. After we have introduced two peers to
+ * each other, this many of their bytes get high priority, so that they can still complete their
+ * handshake and connect directly.
  */
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100

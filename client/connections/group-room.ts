@@ -1,4 +1,6 @@
-// One group of an overlay: a hidden room in which peers find candidates for neighbours.
+// An *overlay* is a mesh in which each peer has direct links to a few others, its *neighbours*.
+// Peers find candidates for those links in hidden rooms called *groups*. This file joins one group
+// on behalf of groups.ts, and reads its *roster*, which is the edge's list of the room's members.
 //
 // A member's metadata consists of its origin (location, network and join time), which the edge
 // writes. One byte of flags and an optional placement follow, which the member writes itself. A
@@ -133,8 +135,9 @@ export class GroupRoom {
     const isOwn = isOwnEntry(entry) && entry.id === self.id
     const joinedAtMs = origin.joinedAtSeconds * 1_000
 
-    // Our own entry dates our join on the edge's clock. Entries reach us with a delay, so the
-    // smallest difference is the best estimate.
+    // Join times use the edge's clock. Our own entry tells us how that clock relates to ours,
+    // because it first arrives just after we joined. Any delay makes the difference look larger, so
+    // we keep the smallest one.
     if (isOwn) {
       this.#clockOffsetMs = Math.min(
         this.#clockOffsetMs ?? Number.POSITIVE_INFINITY,

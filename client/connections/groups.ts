@@ -1,5 +1,9 @@
-// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer
-// stays in a home group, and briefly joins a second group to open links to random peers.
+// Finds candidate neighbours for an *overlay*, which is a mesh in which each peer has direct links
+// to a few others. Peers meet in hidden rooms called *groups* (group-room.ts). Each peer stays in a
+// home group, and briefly joins a second, temporary group to open links to random peers.
+//
+// overlay.ts owns this class. The members of both groups are reported through `dispatch` to the
+// topology machine, which chooses the neighbours.
 
 import { type Placement, placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { RETRY_MS } from '../../protocol/connections/limits.ts'
@@ -119,8 +123,9 @@ export class Groups {
   }
 
   /**
-   * Publishes a placement. It passes through the codec first, so that we cluster by the same
-   * rounded values as the other members.
+   * Publishes our *placement*, which is our network coordinate and our load as a hub. The other
+   * members see only its encoded form, which is rounded. We encode and decode it too, so that
+   * everyone computes the clusters from the same values.
    */
   place(placement: Placement | undefined): void {
     this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))
@@ -155,8 +160,9 @@ export class Groups {
   }
 
   /**
-   * While the edge is unreachable, the machine keeps the last roster, so the roles and networks of
-   * peers stay known.
+   * Reports a change of the home group to the topology machine, and rejoins later if the room has
+   * closed. While the edge is unreachable, we report only that fact. The machine then keeps the
+   * last list of members, so it still knows their roles and networks.
    */
   #homeChanged(room: GroupRoom): void {
     if (room.state === 'joining') {

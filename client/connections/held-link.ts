@@ -1,5 +1,6 @@
-// Implements `hold()`: a direct link that the application keeps open. The pool (pool.ts) gives up a
-// link once it fails, so this file asks for it again.
+// Implements `hold()`, with which the application keeps a direct link to one peer open. The
+// connection pool (pool.ts) opens the link, but stops holding it once it fails, so this file
+// requests it again after each failure.
 
 import { type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'

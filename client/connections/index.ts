@@ -1,5 +1,6 @@
-// Manages a client's direct links and divides its bandwidth. The implementation is loaded on
-// demand.
+// The entry point of the connections feature, which manages a client's direct links and divides its
+// bandwidth. The functions here forward to the implementation in connections.ts, which `Loader`
+// loads on first use.
 
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -168,8 +169,9 @@ class Loader {
       (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
     )
 
-    // This shaper stands in until the implementation installs its own. `turn` grants a stream some
-    // bytes, and `moved` counts its progress. If loading fails, streams are not limited.
+    // The core asks a *shaper* before a stream sends data (`turn`), and tells it how much data has
+    // been transferred (`moved`). This placeholder loads the implementation once shaping is needed,
+    // and the implementation then replaces it. If loading fails, streams are not limited.
     const streamShaper: StreamShaper = {
       turn: (to, share, bytes) => {
         if (!this.#isNeeded()) {

@@ -1,6 +1,6 @@
-// An overlay is a mesh among the peers that joined the same name. This file runs the topology
-// machine (protocol/connections/topology), and connects it to the client's rooms, connection pool
-// and bandwidth shaping.
+// Implements `joinOverlay`. An *overlay* is a mesh of direct links among the peers that joined the
+// same name. The topology machine (protocol/connections/topology) decides which peers to link to.
+// This file runs it, and connects it to the client's rooms, connection pool and bandwidth shaping.
 //
 // Our *neighbours* are the few peers of the overlay to which we are linked. Candidates come from
 // hidden rooms called groups (groups.ts). A peer asks to become a neighbour with `graft`, and
@@ -44,7 +44,10 @@ const SLOW_COMPRESS_MIN_BYTES = 128
 
 interface Neighbour {
   readonly endpoint: Endpoint
-  /** The token bucket that limits this neighbour's incoming messages. */
+  /**
+   * The state of the token bucket that limits this neighbour's incoming messages. It is stored as
+   * the time at which the bucket will be full again.
+   */
   paidUntilMs: number
   /** True while the link is silent, but has not yet failed. */
   isSuspected?: boolean
@@ -82,6 +85,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
+      // While the edge is down, neighbours relay our links to the peers that they introduce. Those
+      // relayed paths (circuits) are no longer needed once the edge is back.
       if (input.kind === 'edge' && !input.isOffline) {
         circuits.closeAllIntroduced()
       }

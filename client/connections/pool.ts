@@ -1,4 +1,5 @@
-// Runs the connection manager (protocol/connections/manager) on the links of a client.
+// The connection pool of a client. It runs the connection manager (protocol/connections/manager),
+// reports the state of the core's links to it, and opens and closes links as it decides.
 //
 // The manager decides which direct links are open. Each feature that needs links gets a *holder*,
 // and a link stays open while somebody holds it. Peers are identified by their endpoint keys.
@@ -129,8 +130,9 @@ export class Pool {
   }
 
   /**
-   * Reports the state of each link. A circuit is never pinged and always counts as alive, because
-   * it is closed when the other end is lost.
+   * Reports the state of each link to the manager. A link that a third peer relays (a *circuit*) is
+   * never pinged. We report it as if data had just arrived, because the circuit is closed anyway
+   * when the other end is lost.
    */
   *#reportLinks(): Iterable<LinkReport> {
     const links = getLinks(this.#host).all
@@ -153,7 +155,8 @@ export class Pool {
 
     switch (effect.kind) {
       case 'connect':
-        // Some peers connect only on request, which the holder's function makes.
+        // In some rooms, members are connected only on request. A holder of such a peer has passed
+        // a function that makes the request.
         for (const { peers } of this.#holders.values()) {
           peers.get(peer)?.()
         }

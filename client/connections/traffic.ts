@@ -1,5 +1,6 @@
-// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and stream data wait here
-// until the machine allows them to be sent.
+// Enforces a client's bandwidth limits. The core's links and streams, and this feature's own
+// frames, ask this class before they send. It passes each request to the bandwidth machine
+// (protocol/connections/bandwidth), and makes the sender wait until the machine allows it.
 //
 // Each request to send gets a *ticket*, which the machine answers with a *grant* of bytes. A
 // *share* is a kind of traffic, such as `live` or `bulk`. A *lane* is one of the ordered queues of
@@ -26,8 +27,8 @@ import { getLinks, type StreamShaper } from '../core/internals.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 /**
- * The key under which the limits per peer apply to the frames that the edge forwards to a whole
- * room.
+ * A broadcast through the edge has no single receiver. It is sent to this pseudo-peer, so that the
+ * limits per peer apply to it too.
  */
 const EDGE = 'edge/'
 /** The size of the largest record, together with the frame in which a relay forwards it. */
@@ -119,12 +120,13 @@ export class Traffic implements StreamShaper {
   }
 
   /**
-   * Returns true if the forwarding limits allow a record to this peer now. It asks for the largest
-   * size, so that small records get no advantage.
+   * Returns true if the forwarding limits allow us to relay an encrypted record to this peer now.
+   * We always check for a record of the largest size, so that senders of small records get no
+   * advantage.
    */
   mayForward(peer: string): boolean {
-    // The machine must not recreate its state for a link that has ended. A record to such a peer is
-    // refused by `send`.
+    // If the link has ended, asking the machine would recreate its state for that peer. We let the
+    // record through instead, and `send` then refuses it.
     if (getLinks(this.#host).find(parseEndpointKey(peer)) === undefined) {
       return true
     }
@@ -249,7 +251,10 @@ export class Traffic implements StreamShaper {
 
   // ---- limits and measurements per peer ---------------------------------------------------------
 
-  /** Tells a peer our download limit, unless that would take a handshake. */
+  /**
+   * Tells a peer our download limit, if we have one. A peer that is not reachable yet is skipped,
+   * so that the announcement does not start a handshake.
+   */
   announceLimit(to: Endpoint): void {
     if (this.#machine.limitsDownload && getLinks(this.#host).find(to)?.isReachable) {
       this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
@@ -277,7 +282,10 @@ export class Traffic implements StreamShaper {
     return this.#lastTicket
   }
 
-  /** Hands a frame to the link, as `exempt` so that it is not shaped a second time. */
+  /**
+   * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
+   * to it a second time.
+   */
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
     return this.#host.peers.send(to, bytes, { ...options, share: 'exempt' }).then(
       () => true,

@@ -1,5 +1,10 @@
-// `waypost/experimental/dag`: lets the members of an agreement append signed vertices without
-// waiting for a vote, and makes them final in one order.
+// The entry point of `waypost/experimental/dag`. A DAG is a shared log whose entries, the
+// *vertices*, are signed changes that refer to earlier ones. The members of an agreement append
+// vertices without waiting for a vote. The *validators*, which are the members who vote, then make
+// them final in batches, so that everyone applies them in the same order.
+//
+// `openDag` returns a handle on an `OpenDag` (open-dag.ts), and `verifyVertex` checks a proof
+// offline. `openNetworkState` uses a DAG to record the network's topology.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -162,7 +167,9 @@ export async function verifyVertex<Value = unknown>(
     throw invalidProof()
   }
 
-  // The decision vouches for the order of a batch, and that order must list the vertex.
+  // The proof has three parts: a decision of the agreement, the ordered list of a batch's vertices,
+  // and the vertex itself. The decision must contain the hash of the list, and the list must
+  // contain the vertex.
   const decision = await verifyDecision(parts.decision, id)
   const isForThisDag = decision.key === agreementKey(name)
   const summary = isForThisDag ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
@@ -215,8 +222,8 @@ export async function openNetworkState(
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
 
-    // A peer that we have blocked, or cannot see without the edge, may well still be there for the
-    // others.
+    // We call a peer absent only if we can be sure that it has left. If we have blocked it, or have
+    // lost the edge, it may well still be there for the others.
     if (endpoints.length === 0) {
       const isAbsent = dag.state === 'connected' && !peers.isBlocked(peer as PeerId)
       return isAbsent ? 'absent' : 'unreachable'
@@ -229,8 +236,8 @@ export async function openNetworkState(
   let isAnnounced = false
   let isReporting = false
 
-  // Only a voting device reports links, because two devices of one member would contradict each
-  // other. A member without a vote still confirms departures.
+  // A validator reports changes only from the device that holds its vote, because two of its
+  // devices would contradict each other. A member that is not a validator reports only departures.
   const isOursToReport = ({ type }: TopologyChange) => {
     const isValidator = access.validators().includes(self.id)
     return isValidator ? access.isVoting() : type === 'node-left'

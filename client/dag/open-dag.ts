@@ -1,6 +1,7 @@
-// Hosts the DAG machine in a client. It signs and verifies vertices, and connects the machine to
-// the agreement, in which each DAG has one reserved key. It stores the newest checkpoint under
-// `<number>/0`, and the batches that it has approved since then under `<number>/1/…`.
+// A DAG that this client has open. It runs the DAG machine (protocol/dag), signs and verifies
+// vertices for it, and connects it to the agreement, in which each DAG has one reserved key. It
+// stores the newest checkpoint under `<number>/0`, and the batches that it has approved since then
+// under `<number>/1/…`.
 //
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
@@ -32,7 +33,10 @@ import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
 import { dagError } from './errors.ts'
 
 const DEFAULT_BATCH_MS = 250
-/** A member gets only one answer above this size at a time. */
+/**
+ * Members ask each other for missing vertices and checkpoints. To limit our upload, we send each
+ * member only one message above this size at a time.
+ */
 const LARGE_ANSWER_BYTES = 64 * KIB
 /** Each waiting message is charged this many extra bytes, so that tiny ones are limited too. */
 const MESSAGE_OVERHEAD_BYTES = KIB
@@ -70,7 +74,10 @@ export class OpenDag {
    * each small proposal.
    */
   readonly #storedBatches = new WeakSet<Batch>()
-  /** The members that do not vote share this queue, so together they get one validator's share. */
+  /**
+   * Verifies the messages of all members that do not vote, one at a time. However many they are,
+   * they together get as much verification time as one validator (a member who votes).
+   */
   readonly #nonValidatorChecks = new SerialQueue()
   readonly #signing = new SerialQueue()
   readonly #saving = new SerialQueue()
@@ -339,7 +346,10 @@ export class OpenDag {
     })
   }
 
-  /** The batch is stored first, so that we can supply it if it is decided, even after a reload. */
+  /**
+   * Approves a proposed batch once it has been stored. If the batch is decided, other members may
+   * ask us for it, and we must be able to supply it even after a reload.
+   */
   #storeAndApprove(proposalId: string, batch: Batch): void {
     if (!this.#storedBatches.has(batch)) {
       const { number, digest, vertices } = batch
@@ -382,8 +392,8 @@ export class OpenDag {
       isSkipped: batch === undefined,
     })
 
-    // The machine may be several checkpoints ahead of its effects, so the remaining calls are
-    // judged only at the last one.
+    // The machine may already be several checkpoints further, and the effects for those are still
+    // to come. They may settle more calls of `append`, so the steps below wait for the last one.
     if (checkpoint !== this.machine.checkpoint) {
       return
     }
@@ -421,8 +431,8 @@ export class OpenDag {
   }
 
   /**
-   * A checkpoint replaces the entries before it. Later ones stay, because another tab may be
-   * further ahead.
+   * Stores a checkpoint or a batch. Storing a checkpoint also deletes all entries with earlier
+   * keys. Entries with later keys are kept, because another tab may be further ahead than we are.
    */
   #save(key: string, message: wire.Message): Promise<unknown> {
     const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
@@ -437,7 +447,8 @@ export class OpenDag {
         new WaypostError('storage-failed', 'the DAG could not be stored', { cause }),
       )
 
-    // A failure must close the DAG before the queue moves on to an approval.
+    // The failure is handled inside the queued task. That closes the DAG before `#storeAndApprove`,
+    // which waits for this queue, could approve a batch that was not stored.
     return this.#saving.run(() => save().catch(failed))
   }
 }

@@ -1,5 +1,7 @@
-// Publishes this client's announcement, the signed record in which it tells others how to reach it
-// and what it offers, and renews it for as long as the client is open.
+// Implements `dht.announce`. An *announcement* is the signed record in which a peer tells others
+// how to reach it, and which *capabilities* (named services) it offers. The client also lists
+// itself as a provider under an address derived from each capability, so that others can search by
+// capability. Both are renewed for as long as the client is open.
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -102,8 +104,8 @@ export class Announcer {
     const announced = { encodedFields, startMs, ttlMs, ...published }
     this.#announced = announced
 
-    // The listing can expire first, because the edge does not extend an entry that is renewed
-    // early.
+    // Our entries under the capabilities can expire before the announcement does, because the edge
+    // does not extend an entry that is renewed early. We renew in time for whichever expires first.
     const expiresAt = Math.min(published.expiresAt, listedUntilMs)
     republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
       await this.#publish(encode, capabilityAddresses, ttlMs, host.signal)

@@ -1,5 +1,8 @@
-// Sends each request to one of a room's members that announce a capability.
-// protocol/dht/balancer.ts decides which one, and when a request may be repeated.
+// Implements `openBalancer`, which sends each request to one of a room's members that offer a
+// *capability*, such as 'gpu'. Peers list their capabilities in their *announcements*, which are
+// signed records in the DHT. This file looks those up, and sends the requests.
+// protocol/dht/balancer.ts chooses the member, and decides whether a failed request may be
+// repeated.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type BalancerStrategy, STRATEGIES } from '../../protocol/core/edge/balancing-strategies.ts'
@@ -30,8 +33,9 @@ const REFRESH_MS = 30_000
 /** After a join, or while no member is capable, the list is renewed this much sooner. */
 const REFRESH_MIN_MS = 1_000
 /**
- * A search reads up to this many announcements, some from peers that are offline or elsewhere. In
- * a room that is no larger, reading each member's announcement costs the same and misses nobody.
+ * In a room with at most this many members, we read each member's announcement, which misses
+ * nobody. In a larger room, we search the DHT for this many peers with the capability instead,
+ * although some of them may be offline or in other rooms.
  */
 const LOOKUPS_MAX = 20
 const ATTEMPT_TIMEOUT_MS = 10_000
@@ -156,7 +160,10 @@ export class RoomBalancer {
     }
   }
 
-  /** Waits for the new list only if the old one has nobody to offer. */
+  /**
+   * Refreshes the list of capable members if it is too old. The request waits for the refresh only
+   * if the current list is empty.
+   */
   async #refreshIfStale(): Promise<void> {
     const isEmpty = this.#candidates().length === 0
     const ageMaxMs = isEmpty || this.#hasNewMembers ? REFRESH_MIN_MS : REFRESH_MS
@@ -207,7 +214,7 @@ export class RoomBalancer {
     }
   }
 
-  /** A peer with several tabs in the room counts once. */
+  /** Returns the capable members. A peer with several tabs in the room counts once. */
   #candidates(): Candidate[] {
     const { access } = this.#setup
     const candidates = new Map<string, Candidate>()

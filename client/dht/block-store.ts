@@ -1,6 +1,9 @@
-// Stores the blocks of the content that this client provides. Each content item has a manifest that
-// lists its blocks. Blocks are shared between items, and a block is deleted together with the last
-// item that refers to it.
+// Stores the blocks of the content that this client offers to other peers. Each content item has a
+// manifest that lists its blocks. Blocks are shared between items, and a block is deleted together
+// with the last item that refers to it. All tabs of an identity share the storage, so each change
+// takes a lock, and first rebuilds the index in memory from the manifests.
+//
+// A manifest has this layout, with sizes in bytes:
 //
 //   content  1 version ‖ 1 complete (0 while blocks are written) ‖ 8 until ms ‖ 33 root block
 //            ‖ 1 codec ‖ (33 block ‖ 4 length) each

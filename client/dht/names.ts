@@ -1,5 +1,7 @@
-// Publishes and resolves names and announcements. Each new version of a record has a higher
-// sequence number, which lets a reader reject a version older than one it has already seen.
+// Publishes and resolves the DHT's signed records, on behalf of dht.ts and announcer.ts. A *name*
+// is a value that a peer publishes under a label of its choice, and an *announcement* describes the
+// peer itself. Each new version of a record has a higher sequence number, which lets a reader
+// reject a version older than one it has already seen.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -144,8 +146,9 @@ export class Names {
       this.#host.report.dropped('stale')
     }
 
-    // Sequence numbers outlive the session, but records do not. If an earlier session saw a newer
-    // version, we have nothing better to return, and refuse the rollback.
+    // We store the highest sequence number that we have seen, but keep the record itself only in
+    // memory. If an earlier session saw a newer version, we therefore know that this one is
+    // outdated, but have nothing better to return, so the lookup fails.
     const highestSeen = await this.#sequences.sequence('seen', key)
     if (highestSeen !== undefined && highestSeen > record.sequence) {
       this.#host.report.dropped('stale')

@@ -1,5 +1,6 @@
-// Encodes this client's announcement: the application's fields, plus the client's node id and edges
-// if they fit.
+// Encodes this client's *announcement*, the DHT record in which a peer describes itself. It holds
+// the fields that the application passed to `dht.announce`. If there is space left, the client adds
+// the proof of its node id in the peer-to-peer mesh, and the edges that it uses.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'

@@ -1,6 +1,7 @@
-// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is
-// trusted, so every answer is verified. If one source's answer is invalid, we count it as a dropped
-// message and use the other source's answer.
+// All reads and writes of DHT records pass through this file. It queries two sources in parallel:
+// the edge, and the *mesh* of peers that store records for each other. Neither is trusted, so each
+// answer is verified, which yields a *verdict*, and verdicts.ts picks the better of the two. If one
+// source's answer is invalid, we count it as a dropped message and use the other's.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -95,8 +96,9 @@ export class DhtQueries {
   }
 
   /**
-   * Returns undefined if there is no such record. The mesh can lose records, so `known` replaces a
-   * miss that the edge did not confirm.
+   * Looks up a record, and resolves to undefined if there is none. `known` is a version that the
+   * caller has seen before. It is returned if the mesh finds nothing while the edge is unreachable,
+   * because the mesh can lose records.
    */
   async record(
     key: Key,
@@ -163,8 +165,9 @@ export class DhtQueries {
   }
 
   /**
-   * A provider is valid if it signed the head that it refers to, and its Merkle path shows that
-   * this head covers the key.
+   * Verifies a list of *providers*, which are peers that claim to have the content with this key.
+   * Each has signed a *head*, which covers all the keys that it provides. An entry is valid if its
+   * peer signed that head, and its Merkle path shows that the head covers this key.
    */
   async #checkProviders(
     answer: DhtAnswer,

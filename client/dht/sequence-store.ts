@@ -1,7 +1,9 @@
-// Persists the highest sequence number that this identity has seen for each name and announcement,
-// which prevents rollback to an older record. The most recent records themselves are cached in
-// memory. Our own sequence numbers are stored separately, so that reading many other names cannot
-// evict them.
+// Each version of a signed DHT record has a sequence number. This file stores the highest one that
+// this identity has seen for each key, so that names.ts can reject a rollback to an older version.
+// The most recent records themselves are cached only in memory. The numbers of our own records are
+// stored separately, so that reading many other records cannot evict them.
+//
+// The numbers are stored in pages with this layout, with sizes in bytes:
 //
 //   a page  1 version ‖ (32 key ‖ 8 sequence) each, the last used at the end
 

@@ -1,5 +1,6 @@
-// A verdict is the verified outcome of asking one of the DHT's two sources, the edge or the mesh.
-// This file chooses between the two verdicts of a query, and turns failures into errors.
+// queries.ts sends each DHT query to two sources: the edge, and the *mesh* of peers that store
+// records for each other. A *verdict* is the verified outcome of asking one of them. This file
+// chooses between the two verdicts of a query, and turns failures into errors.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -38,8 +39,9 @@ export async function awaitBestVerdict<Value>(
   edge: Promise<Verdict<Value>>,
   mesh: Promise<Verdict<Value>>,
 ): Promise<Verdict<Value>> {
-  // This can win the race below only if the mesh has found something. Otherwise it follows the
-  // edge.
+  // If the mesh finds something, this promise resolves to the mesh's verdict once the edge has
+  // answered or its grace period has passed. Otherwise it resolves to the edge's verdict, so a miss
+  // in the mesh never wins the race below.
   const meshAfterGrace = mesh.then(async (verdict) => {
     if (verdict.kind !== 'found') {
       return edge

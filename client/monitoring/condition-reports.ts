@@ -1,5 +1,8 @@
-// Notifies the edge when the client's status or backlog changes. The client checks its condition
-// shortly after it has used its links, and once in each period, so an idle client needs no timer.
+// A client's *condition* consists of its health status, which is derived from failed messages and
+// the quality of its links, and its backlog of unsent messages. This file tells the edge when the
+// condition changes, without waiting for the next periodic report (index.ts). It checks shortly
+// after the client has used a link, and at the end of each reporting period, so an idle client
+// needs no extra timer.
 
 import { encode } from '../../protocol/core/base/codec.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
@@ -13,7 +16,7 @@ import {
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import type { ReportSource } from '../core/internals.ts'
 
-/** Long enough for an ordinary burst of messages to have left. */
+/** The delay before a check, so that an ordinary burst of messages is not seen as a backlog. */
 const CHECK_DELAY_MS = 2_000
 
 export type MessageCounts = Readonly<Record<'delivered' | 'failed', number>>
@@ -24,9 +27,15 @@ export class ConditionReports {
   /** The reporting period. Nothing is checked until the edge has set one. */
   #everyMs = 0
   #nextCheck: Alarm | undefined
-  /** The room that holds our condition. If we switched, it would keep an outdated one. */
+  /**
+   * The room to which we last sent our condition. We keep using it while we are in it, because it
+   * would otherwise be left with an outdated condition.
+   */
   #room: string | undefined
-  /** The status covers this period and the previous one. These are the counts at their starts. */
+  /**
+   * The message totals at the start of this period and of the previous one. The status is based on
+   * the messages of both periods.
+   */
   #thisPeriod: MessageCounts
   #previousPeriod: MessageCounts
 

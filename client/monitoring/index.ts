@@ -1,7 +1,10 @@
 // Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
 // each room, the client reports its links to that room's members. In each period, one of these
-// reports also carries the client's message counts, offline time and errors. The edge sets the
-// period. A change in the client's status or backlog does not wait for it.
+// reports also carries the client's message counts, offline time and errors.
+//
+// `startReports` schedules the reports at the period that the edge sets, `Reports` builds them, and
+// `ClientCounters` counts in between. telemetry.ts is loaded only when needed. It adds traces, and
+// reports a change in the client's health or backlog without waiting for the next period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -234,7 +237,10 @@ class Reports {
     }
   }
 
-  /** Until a link shows a sign of trouble, the client's condition can only be the normal one. */
+  /**
+   * Called for each link that is used or reported. A client whose links are all healthy has nothing
+   * to report between periods, so we load the code for that only at the first sign of trouble.
+   */
   readonly observe = (link: LinkSigns, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
@@ -265,7 +271,9 @@ class Reports {
   send(): void {
     const { counts, suite } = this.#source
 
-    // The groups of topic meshes come last, so that the application's rooms report all their links.
+    // Each link is reported only in the first room that has it. The hidden rooms in which a topic's
+    // subscribers meet (groups) are sorted last, so that the application's rooms get all their
+    // links.
     const sortKey = ({ name }: { name: string }) =>
       (name.startsWith(GROUP_PREFIX) ? '1' : '0') + name
     const rooms = [...this.#source.rooms].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
@@ -317,7 +325,10 @@ class Reports {
     this.#telemetry?.conditions.periodEnded()
   }
 
-  /** Chooses which links to report if there are too many. Both ends rank a link the same way. */
+  /**
+   * Returns the connected links, up to the limit for one report. Both ends of a link compute the
+   * same rank for it, so they tend to report the same links.
+   */
   #chooseLinks(links: readonly RoomLink[]): ReportedLink[] {
     const { self } = this.#source
     return links

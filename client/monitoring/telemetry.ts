@@ -1,6 +1,6 @@
-// The optional part of the reports: the client's condition, its traces, and the links of its
-// topics. A client loads this at the first sign of trouble, if the edge traces, or once it has
-// opened a topic.
+// The optional part of the reports to the edge: changes in the client's health and backlog (its
+// *condition*), its traces, and the links of its topics. index.ts loads this file when a link first
+// shows trouble, when the edge asks for traces, or when the client has opened a topic.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
@@ -46,8 +46,9 @@ export class TelemetryCollector {
   }
 
   /**
-   * Lists only the neighbours of topics, whom the edge has introduced itself. Other links outside
-   * rooms, such as the hops of private routes, must stay unknown to it.
+   * Returns our links to subscribers of our topics with whom we share no room. The edge introduced
+   * those peers to us, so reporting them reveals little. Other links outside rooms, such as those
+   * of private routes, must stay unknown to the edge, and are never listed.
    */
   #outsideLinks(): ReportedOutsideLink[] {
     const { self, rooms, extensions } = this.#source

@@ -1,10 +1,11 @@
 // Traces a sample of room messages, topic messages and compute tasks, if the edge has a trace
 // collector.
 //
-// Each of them has random bytes that all ends know, such as a message's id. The ends decide from
-// those bytes alone whether to sample, and use them as the trace id. The spans wait for the
-// client's next report, and cost no extra request. Mail and private routes are never traced,
-// because matching spans would tell the edge who writes to whom.
+// Each message or task has random bytes that its sender and receivers all know, such as its id.
+// They use those bytes as the trace id, and decide from them alone whether to sample, so they agree
+// without communicating. Finished spans are sent with the client's next report, and cost no extra
+// request. Mail and private routes are never traced, because matching spans would tell the edge who
+// writes to whom.
 
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { REPORT_SPANS_MAX } from '../../protocol/monitoring/limits.ts'

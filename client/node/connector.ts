@@ -1,5 +1,6 @@
-// Creates the direct paths of a Node client, and holds what they share: the TCP listener, our
-// addresses and the WebRTC library. A direct path connects two peers without the edge's relay.
+// A *direct path* connects two peers without the edge's relay. In Node, the client's core asks this
+// connector to create those paths (node-path.ts), which use TCP or WebRTC. The connector also holds
+// what all paths share: the TCP listener, our addresses and the WebRTC library.
 
 import { type Address, addressText, parseAbilities } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
@@ -30,7 +31,7 @@ export class NodeConnector implements Connector {
   readonly host: FeatureHost
   readonly options: NodeOptions
   readonly publicHost: PublicHost
-  /** The addresses at which a finder has already reached peers, by connection id. */
+  /** The addresses at which `findPeers` has already reached peers, by connection id. */
   readonly dialled = new Map<string, Address>()
   readonly paths = new Set<NodePath>()
   readonly natProbe = new NatProbe()

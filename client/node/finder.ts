@@ -1,6 +1,8 @@
-// Implements `findPeers`. A finder polls its sources for addresses, dials them, and also joins a
-// room at the edge. Once a link works, both peers prove that they know the group's name, and only
-// then is the peer revealed to the application.
+// Implements `findPeers`, with which Node peers that use the same group name find each other. A
+// finder polls its *sources* (a list, mDNS, DNS, the DHT) for addresses. The dialler machine
+// decides when to dial each one, and introductions.ts turns the socket into a link. The finder also
+// meets peers in a hidden room at the edge. Once a link works, both peers prove that they know the
+// group's name, and only then is the peer revealed to the application.
 //
 // An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
 // endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
@@ -196,7 +198,8 @@ export class Finder {
   async #pollSource(source: PeerSource): Promise<void> {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
-      // The first query must not fail before the application has had time to add its listeners.
+      // The constructor makes the first query. We defer it, so that even a source that throws at
+      // once reports its problem only after the application has added its listeners.
       const addresses = await Promise.resolve().then(() => source.find({ signal }))
       if (!Array.isArray(addresses)) {
         throw new TypeError('find() must resolve to a list of addresses')
@@ -312,7 +315,11 @@ export class Finder {
     return this.#found.get(connectionId)?.id === id
   }
 
-  /** A known candidate keeps its first source and its later expiry, and gets our proof again. */
+  /**
+   * Records an endpoint that may belong to the group, and connects to it. If it is already a
+   * candidate, it keeps its original source and the later of the two expiry times, and we send it
+   * our proof again.
+   */
   #addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
     const endpoint = { id, connectionId }
     const known = this.#candidates.get(connectionId)
@@ -375,7 +382,7 @@ export class Finder {
       return
     }
 
-    // A peer that we have already found is not put to the application's `accept` again.
+    // The application's `accept` is called only for a peer that we have not found yet.
     const isProof = this.#key.isProof(proof, from, this.#host.self)
     const isMember = isProof && (this.#isFound(from) || this.#accepts(from.id))
     if (!isMember) {

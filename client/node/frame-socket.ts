@@ -1,5 +1,6 @@
-// A TCP socket that carries frames. It closes itself if the peer sends an invalid frame or falls
-// too far behind in reading.
+// Wraps a TCP socket between two Node peers, and splits its bytes into frames, each with a kind and
+// a payload. It closes the socket if the peer sends an invalid frame or falls too far behind in
+// reading. Whoever currently owns the socket sets `onFrame` and `onClose`.
 
 import type { Socket } from 'node:net'
 import { WireError } from '../../protocol/core/base/bytes.ts'

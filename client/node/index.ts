@@ -1,5 +1,6 @@
-// Makes a Node process a full peer, with direct TCP and WebRTC links, port mapping, and ways to
-// find peers other than the edge.
+// The entry point of `waypost/node`, which makes a Node process a full peer. Its `connect` creates
+// an ordinary client, and adds direct TCP and WebRTC links and port mapping (connector.ts).
+// `findPeers` finds other peers with or without the edge (finder.ts).
 
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
@@ -74,7 +75,8 @@ function toClientOptions(options: NodeOptions): ConnectOptions {
       directory === undefined ? { ...identityOptions } : { ...identityOptions, directory }
   }
 
-  // A login chooses its identity itself, but also stores it in the folder.
+  // With `auth`, the login chooses the identity, so there is no `identity` option to carry the
+  // directory. It is passed as an option of its own instead.
   if (shared.auth) {
     result.directory = directory
   }

@@ -1,9 +1,10 @@
-// Establishes links without the edge. Two peers exchange their ids over a TCP socket, which then
-// carries their signaling and relayed traffic in place of a room. The ids are only claims until the
-// link's handshake has verified them.
+// Establishes links without the edge, on behalf of finder.ts. Two peers exchange their ids over a
+// TCP socket, which then carries their signaling and relayed traffic in place of a room. The ids
+// are only claims until the link's handshake has verified them.
 //
-// An introduction is the first frame in each direction: the group's tag, the sender's peer id, and
-// its connection id. A circuit is the route through such a socket that the link then uses.
+// An *introduction* is the first frame in each direction. It holds a *tag*, which is derived from
+// the group name that was passed to `findPeers`, and the sender's peer id and connection id. A
+// *circuit* is the route through such a socket that the link then uses.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -125,7 +126,8 @@ export class Introductions {
   #answerIncoming(socket: FrameSocket, payload: Uint8Array): void {
     const endpoint = this.#parseIntroduction(payload)
 
-    // We answer our own call too, so that the dialler learns that the address is ours.
+    // A source may list our own address, so we may have dialled ourselves. We answer that call too,
+    // so that the dialler learns that the address is ours.
     const isSelf = endpoint?.id === this.#connector.host.self.id
     const isWanted = endpoint !== undefined && (isSelf || this.#owner.accepts(endpoint.id))
     if (!isWanted || !this.#limit.admits(socket.socket.remoteAddress ?? '')) {

@@ -1,5 +1,6 @@
-// Advertises this peer on the local network as a DNS-SD service (RFC 6763), and finds peers with
-// the same tag, which is derived from the group's name. The peer's id is not advertised.
+// The mDNS source of `findPeers`. It advertises this peer on the local network as a DNS-SD service
+// (RFC 6763), and finds the peers that advertise the same *tag*, which is derived from the group
+// name that was passed to `findPeers`. The peer's id is not advertised.
 
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
@@ -63,7 +64,8 @@ export class Mdns implements PeerSource {
 
     this.#answerSoon()
 
-    // A socket fails between queries, so the next query reports it.
+    // Socket errors arrive as events, when there is no call to reject. We store the last one, and
+    // report it here in the next query.
     const error = this.#error
     this.#error = undefined
 

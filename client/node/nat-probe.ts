@@ -26,9 +26,10 @@ export class NatProbe {
   }
 
   /**
-   * Resolves to ICE candidates for the NAT's next ports, or to none if they cannot be predicted.
-   * Every flow in the network moves the NAT's position, so each prediction needs a new observation.
-   * That round trip is saved once the NAT is known not to be symmetric.
+   * Resolves to ICE candidates for the ports that our NAT will probably assign next, or to none if
+   * they cannot be predicted. Every connection from our network uses up one of the NAT's ports, so
+   * each prediction needs a fresh STUN observation. We skip it if we already know that the NAT is
+   * not symmetric and that its ports follow no pattern.
    */
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
     const mayBeSymmetric = this.#detected === undefined || this.#detected.nat === 'symmetric'

@@ -1,5 +1,6 @@
-// A direct path from a Node peer. A single offer and answer describe all transports. TCP gets a
-// head start, and the first transport to open is used. If the two ends happen to open different
+// One direct connection (a *path*) from a Node peer to another peer, over TCP (tcp-attempt.ts) or
+// WebRTC (rtc-connection.ts). A single offer and answer describe both transports. TCP gets a head
+// start, and the first transport to open is used. If the two ends happen to open different
 // transports at the same moment, both close and negotiation starts over.
 //
 // The core's negotiation machine calls the public methods, and learns the results from `#dispatch`.
@@ -232,7 +233,10 @@ export class NodePath implements DirectPath {
     }
   }
 
-  /** The offerer's ICE checks begin when it applies the answer. */
+  /**
+   * Starts WebRTC on the offerer's side, unless TCP has opened meanwhile. Applying the answer is
+   * what starts the ICE checks, so we delay it until now.
+   */
   async #startWebRtc(answer: string): Promise<void> {
     await this.#predictPorts()
 

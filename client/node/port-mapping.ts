@@ -24,7 +24,7 @@ const MAPPING_RETRY_MS = 60_000
 
 type Mapped = Extract<MappingStatus, { state: 'mapped' }>
 
-/** All three protocols remove a mapping when they are asked for a lease of no time. */
+/** In all three protocols, requesting a lease of zero seconds removes the mapping. */
 const REMOVAL_SECONDS = 0
 
 const PROTOCOLS = ['pcp', 'nat-pmp', 'upnp'] as const

@@ -1,5 +1,5 @@
-// Single requests that ask the router to forward a port. Each rejects with the reason if no mapping
-// is granted. port-mapping.ts decides when to send them.
+// Sends a single port forwarding request to the router, using PCP, NAT-PMP or UPnP. If the router
+// grants no mapping, the call rejects with the reason. port-mapping.ts decides when to send them.
 
 /// <reference path="./nat-api.d.ts" />
 
@@ -25,7 +25,7 @@ export async function defaultGateway(): Promise<string> {
   return gateway
 }
 
-/** Node has no API for the routing table. */
+/** Returns the routing table as text. Node has no API for it, so we ask the operating system. */
 async function readRoutingTable(): Promise<string> {
   if (process.platform === 'linux') {
     return readFile('/proc/net/route', 'utf8')

@@ -14,9 +14,9 @@ import { ipFamily, mayDial } from './local-addresses.ts'
 /** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
 const CANDIDATES_MAX = 32
 /**
- * Maximum number of those candidates at one IP address, which we cannot verify to be the peer's. It
- * leaves room for the predicted ports and a few ordinary ones, so that a peer cannot use
- * predictions to aim more checks at someone else.
+ * Maximum number of a peer's candidates with the same IP address. We cannot verify that the address
+ * is the peer's, so a peer could use candidates to aim our connectivity checks at someone else. The
+ * limit leaves room for the ports that a peer predicts for its NAT, and a few others.
  */
 const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
 

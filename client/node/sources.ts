@@ -42,8 +42,8 @@ export function dnsSource(domain: string): PeerSource {
 }
 
 /**
- * Finds peers through the DHT, where each peer registers under the group's tag and publishes its
- * addresses in a signed record.
+ * Finds peers through the DHT. `tag` is derived from the group name that was passed to `findPeers`.
+ * Each peer registers under that tag, and publishes its addresses in a signed record.
  */
 export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
   const dht = getLazyDht(waypost)
@@ -68,7 +68,8 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
     const { value } = await dht.resolve(peer, name, { signal })
     const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
 
-    // A peer may publish only its own addresses, so we add its id ourselves.
+    // A peer must not make claims about other peers, so we skip addresses that include an id, and
+    // put the publisher's own id in front of the rest.
     return addresses
       .filter((address) => address !== undefined)
       .filter((address) => address.id === undefined && mayDial(address))

@@ -184,8 +184,9 @@ export class TcpAttempt {
 }
 
 /**
- * The token is hashed, so that a peer cannot make us send bytes of its choice to an address of its
- * choice.
+ * Returns the key that `hello` and `chosen` frames carry. The peer chooses both its token and the
+ * addresses that we dial. We hash the token, so that the peer cannot make us send bytes of its
+ * choice to a host of its choice.
  */
 function helloKey({ token }: TcpDescription): Uint8Array {
   return createHash('sha256').update(token).digest().subarray(0, KEY_BYTES)

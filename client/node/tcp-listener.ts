@@ -1,5 +1,7 @@
-// A client's listening TCP port. The first frame on each socket says what the connection is for. A
-// socket whose first frame is not expected is closed without any reply.
+// The TCP port on which a Node client listens. The first frame on each incoming socket has a kind
+// and a key, which say what the connection is for. tcp-attempt.ts and introductions.ts register the
+// ones that they wait for with `expect`, and are handed the matching sockets. Any other socket is
+// closed without a reply.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'

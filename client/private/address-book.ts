@@ -1,7 +1,9 @@
 // Stores this user's private address together with its secrets, and the addresses of its contacts.
 //
-// An address holds all that a sender needs: our mailbox, the *access key* that opens it, our
-// *delivery hop* (the peer that hands us our messages), and a *prekey* to encrypt to.
+// A private message travels through three other peers, called *hops*. An address holds all that a
+// sender needs: our *delivery hop*, which is the last of the three, a *prekey* (a public key) to
+// encrypt to, and the mailbox and *access key* with which to leave a message while we are offline.
+// Addresses expire, so routes.ts calls `update` regularly to issue new ones.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -117,7 +119,8 @@ export class AddressBook {
         prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
       }
 
-      // Contacts recognize the newer of two addresses by its later expiry.
+      // Contacts recognize the newer of two addresses by its later expiry, so the expiry must
+      // increase even if we issue two addresses within a second.
       const nextEndSeconds = Math.max(endSeconds, this.own.endSeconds + 1)
       const own = {
         salt: this.own.salt,

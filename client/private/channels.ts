@@ -1,5 +1,7 @@
-// The channels of private routes. They reuse the client's ordinary channels, but send over private
-// routes instead of links, and support neither streams nor files.
+// Implements `routes.channel()`. A *private route* carries a message through three other peers, to
+// hide who writes to whom. This file reuses the client's ordinary `Channels`, but has them send
+// through user.ts instead of over links, and feeds them the messages from inbox.ts. Recipients are
+// given by their private addresses. Streams and files are not supported.
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -23,7 +25,10 @@ import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningUser } from './user.ts'
 
-/** Stands in for the endpoint that a request or reply is addressed to. */
+/**
+ * `Channels` addresses requests and replies to an `Endpoint`. A private route has only an address,
+ * so we wrap the address in an object of that shape.
+ */
 interface Recipient extends Endpoint {
   readonly address: PrivateAddress
   /** What we send to it. A reply never goes to the recipient's mailbox. */
@@ -48,7 +53,8 @@ export class PrivateChannels {
     this.#user = user
     this.#channels = new Channels({
       room: '',
-      // A cancellation would take the place of a message, and routes carry only a few.
+      // A route carries only one message every few seconds, so we do not spend one on telling the
+      // peer that a request was cancelled.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
       endpointOf: (to) => toRecipient(this.#resolveAddress(to), 'message'),
@@ -73,7 +79,7 @@ export class PrivateChannels {
       request: async (message, sendOptions) =>
         request(message, this.#readOptions('request', sendOptions)).catch((error: unknown) => {
           const isTimeout = error instanceof WaypostError && error.code === 'timeout'
-          // This error says why, for example that the network has too few hops.
+          // Replace the generic timeout with an error that gives the cause, such as too few hops.
           throw isTimeout ? this.#user.timeoutError('request') : error
         }),
       on: (event, listener) =>
@@ -97,8 +103,8 @@ export class PrivateChannels {
     const sender = { endpoint: toRecipient(from, 'reply'), from: { id: from.id }, room: '' }
     const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
 
-    // A private route cannot report the outcome to the sender, so it only needs to know when the
-    // message is done with.
+    // The sender is never told whether a message was accepted or refused. The inbox only needs to
+    // know when the application has finished with it, so both outcomes resolve the promise.
     return new Promise<void>((finish) => {
       const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
       this.#channels.receive({ ...message, handling })
@@ -118,8 +124,9 @@ export class PrivateChannels {
   }
 
   /**
-   * This method is deliberately not async. An oversized reply must throw synchronously, because
-   * that is what makes the peer's request fail.
+   * Sends an encoded message, request or reply. This method is deliberately not async. An oversized
+   * reply must throw synchronously, so that `Channels` catches the error and makes the peer's
+   * request fail.
    */
   #send(
     data: Uint8Array,

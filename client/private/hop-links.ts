@@ -2,8 +2,9 @@
 // users and by the hops of the previous layer. Links are direct where possible, and fall back on
 // the room's relay.
 //
-// *Hops* are the peers that forward private messages. A route has one from each of three layers. A
-// client can be a user and a hop at the same time.
+// *Hops* are the peers that forward private messages, and *users* are the peers that send and
+// receive them. A route has one hop from each of three layers: entry, middle and delivery. A client
+// can have both roles, so user.ts and hop.ts each say with `want` which hops they need.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
@@ -34,7 +35,8 @@ export class HopLinks {
     this.#closed = closed
     closed.addEventListener('abort', () => this.#leaveAllExcept([]))
 
-    // Without the edge, a hop cannot tell who its users are, so it leaves it to them to end a link.
+    // Keep our links to the wanted hops open. If we are a hop ourselves, keep all links open: while
+    // the edge is down we cannot tell which peers are our users, so we let them close their links.
     const release = getLinks(host).holdWhile(
       ({ id }) => this.#rooms.has(id) || this.#rooms.has(host.self.id),
     )
@@ -67,7 +69,10 @@ export class HopLinks {
     return this.#rooms.get(hop)?.isInterrupted === true
   }
 
-  /** A frame that cannot be sent immediately is dropped, because it would miss its tick anyway. */
+  /**
+   * Sends a frame, and ignores a failure. Hops forward on a fixed schedule of *ticks*, so a frame
+   * that we sent again would arrive too late.
+   */
   send(to: PeerId, frame: RouteFrame): void {
     if (this.#closed.aborted) {
       return

@@ -1,8 +1,9 @@
 // Receives messages from the delivery hop and from the mailbox, and delivers each to the
 // application once. The mailbox retains an envelope until the application has handled its message.
 //
-// The *delivery hop* is the last peer on a private route. An *envelope* is an encrypted message or
-// receipt.
+// The *delivery hop* is the last of the three peers on a private route. An *envelope* is an
+// encrypted message or receipt. routes.ts passes in the envelopes from the delivery hop, and calls
+// `syncMailbox` at a fixed rate to fetch those that are waiting in the mailbox.
 
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -85,7 +86,8 @@ export class Inbox {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()
 
-    // Our own test cells are recognized before they get here, so this one is not ours.
+    // A *loop* is an envelope that a user sends to itself to test its route. routes.ts has already
+    // picked out the loops of this session, so this is not one of them.
     if (body.kind === 'loop') {
       return host.report.dropped('unexpected')
     }

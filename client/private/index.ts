@@ -1,5 +1,10 @@
-// `waypost/experimental/private`: sends messages through three other peers, so that observers
-// cannot tell who writes to whom.
+// The entry point of `waypost/experimental/private`, which sends messages through three other peers
+// (*hops*), so that observers cannot tell who writes to whom. To hide when it is communicating, a
+// client sends one fixed-size packet (a *cell*) in every *tick* of a few seconds, even if it has
+// nothing to say.
+//
+// `openPrivateRoutes` loads the list of hops and the stored state, and hands them to routes.ts.
+// protocol/private/README.md gives an overview.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'

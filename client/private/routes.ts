@@ -1,8 +1,10 @@
 // Assembles the parts of private routes, and passes each incoming frame to the right part. It also
 // keeps this user's address up to date, and sends it to the peers that need it.
 //
-// The parts are the user, which sends, the inbox, which receives, and optionally a *hop*, which
-// forwards the *cells* (packets) of other users. Our *delivery hop* is the one that hands us ours.
+// The parts are the user (user.ts), which sends, the inbox (inbox.ts), which receives, and
+// optionally a *hop* (hop.ts), which forwards the *cells* (fixed-size packets) of other users. A
+// route leads from the sender through its *entry hop*, a middle hop, and the recipient's *delivery
+// hop*. Our *address* tells senders which delivery hop and mailbox to use.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -172,7 +174,10 @@ export class Routes {
     this.#correspondents = [peer, ...others].slice(0, NOTIFIED_MAX)
   }
 
-  /** Returns the peers that are in one of the application's rooms and have a link to us. */
+  /**
+   * Returns the peers with which we exchange addresses: those that are in one of the application's
+   * rooms and have a link to us. The list is empty unless `shareAddress` is set.
+   */
   #roomMembers(): PeerId[] {
     if (!this.#sharesAddress) {
       return []
@@ -194,9 +199,9 @@ export class Routes {
       return host.report.dropped('unexpected')
     }
 
-    // Resend our address, because the peer may have opened its routes after we first sent it. We do
-    // not resend it if we already had the peer's address, because the peer is then only replying to
-    // ours.
+    // If the peer's address is new to us, the peer may have opened its routes only now, and missed
+    // ours. We therefore send ours again in the next tick. If we already had its address, the peer
+    // is only replying to us, and answering again would never end.
     const known = book.contacts.get(from)
     if (known?.endSeconds !== address.endSeconds) {
       this.#sharedWith.delete(from)
@@ -209,7 +214,8 @@ export class Routes {
     const { host, directory, book } = this.#context
     const { machine } = this.#user
 
-    // A blocked contact knows our access key, so we replace that key.
+    // Our address includes the access key to our mailbox. If a contact has been blocked, we replace
+    // that key, so that the contact can no longer leave messages there.
     const blocked = [...book.contacts.keys()].filter(host.peers.isBlocked)
     const changes = {
       delivery: machine.hopAt('delivery'),

@@ -1,5 +1,7 @@
-// Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each
-// message until the recipient or a mailbox has it.
+// The sending side of private routes, which carry each message through three other peers: an entry,
+// a middle and a delivery *hop*. The sender machine (protocol/private/sender) chooses the hops, and
+// decides what to send in each *tick* of a few seconds. This file runs it, encrypts the cells that
+// it orders, and tracks each message until the recipient or a mailbox has it.
 //
 // A *cell* is the fixed-size packet that a user sends in every tick. It carries an *envelope* (an
 // encrypted message or receipt), a *loop* (an envelope to ourselves that tests the route), or
@@ -81,7 +83,8 @@ export class RunningUser {
 
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), directory.time)
     links.onGone = (hop) => this.runner.dispatch({ kind: 'gone', hop })
-    // Mailboxes send no receipts. The directory lists the ids of stored envelopes instead.
+    // A mailbox cannot send us a receipt, because it does not know who we are. Instead, the list of
+    // hops that every client polls includes the ids of the envelopes that have been stored.
     directory.onStored = (ids) => {
       for (const { mailed, resolve } of this.#messages) {
         if (mailed.some((id) => ids.includes(id))) {
@@ -121,8 +124,8 @@ export class RunningUser {
   }
 
   /**
-   * Every envelope carries our current address, so a receipt without a message id serves to
-   * announce a new address.
+   * Queues a receipt for the message with this id. Every envelope carries our current address, so a
+   * receipt without an id serves to announce a new address.
    */
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
     const { host, directory } = this.#context
@@ -212,8 +215,8 @@ export class RunningUser {
       return
     }
 
-    // Send a cover cell instead if the address has an invalid prekey, because an observer would
-    // notice a skipped tick.
+    // Sealing fails if the recipient's address has an invalid public key. We then send a cover cell
+    // instead, because an observer would notice a tick without a cell.
     const sealed = await this.#sealPayload(order).catch(host.report.failure('sealing a message'))
     const payload = sealed ?? { kind: 'cover' }
 

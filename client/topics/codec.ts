@@ -37,7 +37,10 @@ import { compress, decompress } from '../core/internals.ts'
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
 
-/** What a message decodes to if it has no value, and only names its predecessor. */
+/**
+ * The value of an empty message. A publisher sends one after switching to another edge, only to
+ * tell the subscribers the id of its previous message.
+ */
 export const NO_VALUE = Symbol('no value')
 
 /** The outcome of a check. A valid message also has its decoded `value`. */
@@ -80,7 +83,10 @@ export class TopicCodec {
     return this.#signingSession?.publisherKey.session
   }
 
-  /** Replaces the key that must endorse publishers. The old one may have been stolen. */
+  /**
+   * Sets the edge's key, which must endorse every publisher. Endorsements by the previous key are
+   * no longer accepted, because that key may have been replaced after a theft.
+   */
   trust(edgeKey: Uint8Array): void {
     if (equalBytes(edgeKey, this.#edgeKey)) {
       return

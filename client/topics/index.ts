@@ -1,4 +1,7 @@
-// `waypost/topics`: publish and subscribe, for any number of peers.
+// The entry point of `waypost/topics`, which offers publish and subscribe for any number of peers.
+// Messages travel through the topic's *relay* at the edge, and over direct links between the
+// subscribers. `openTopic` validates its arguments, and returns a handle on a `Subscription`
+// (subscription.ts), which does the work.
 
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'

@@ -1,13 +1,12 @@
-// Manages a topic's direct links. The relay assigns each subscriber to groups, and the
-// `connections` feature picks neighbours from those groups. That feature is loaded after the
-// relay's welcome, so it does not delay the first message.
+// Manages a topic's direct links on behalf of subscription.ts. The subscribers form an *overlay*, a
+// mesh in which each is linked to a few *neighbours*. The topic's *relay* at the edge assigns each
+// subscriber to *groups*, which are hidden rooms, and the `connections` feature picks neighbours
+// from those. That feature is loaded only after the relay's first frame (the *welcome*), so it does
+// not delay the first message.
 //
 // Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a
-// closed edge, the name therefore includes the key from the relay's welcome, which only admitted
-// subscribers receive.
-//
-// An *overlay* is the mesh of direct links among the subscribers, a *group* is a hidden room in
-// which some of them meet, and a *closed* edge is one that requires tokens.
+// *closed* edge, which is one that requires tokens, the name therefore includes the key from the
+// welcome, which only admitted subscribers receive.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -95,8 +94,9 @@ export class Neighbours {
   }
 
   #onGroups(groups: Groups): void {
-    // A relay that has just restarted undercounts its subscribers, so we keep our current groups
-    // for now.
+    // We did not ask for these groups. They may come from a relay that has just restarted, which
+    // undercounts its subscribers until they have all reconnected. We therefore keep our current
+    // groups, and ask for new ones later.
     if (!this.#wantsGroups) {
       return this.#regroupLater()
     }
@@ -106,7 +106,10 @@ export class Neighbours {
     void this.#enterGroups({ haveChanged: true })
   }
 
-  /** `ownSession` distinguishes our own messages from those that we forward. */
+  /**
+   * Sends frames to a neighbour. `ownSession` is the id of the key with which we sign. Messages
+   * with any other id are forwarded for others, and count towards the forwarding limits.
+   */
   send(to: string, frames: readonly TopicFrame[], ownSession: string | undefined): void {
     const endpoint = this.#endpoints.get(to)
     const [first] = frames

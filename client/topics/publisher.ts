@@ -1,5 +1,7 @@
-// Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the
-// relay to confirm each one.
+// Implements `Topic.send`. It validates the arguments, signs the messages in order, and hands them
+// to the gossip machine, which sends them to the topic's *relay* at the edge and to our
+// *neighbours* (the subscribers that we are linked to). subscription.ts runs that machine, and
+// reports the outcomes back through `answered` and `dateAgain`.
 //
 // A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
 // then waits for that many neighbours to say that they have it. Each reliable message names the one
@@ -70,7 +72,7 @@ export class Publisher {
    */
   #predecessors: string[] = []
   readonly #signing = new SerialQueue()
-  /** The token bucket of our own publishing rate. */
+  /** The token bucket that limits our publishing rate, as the time when it will be full again. */
   #paidUntilMs = FULL
   #isAnnouncing = false
 
@@ -102,8 +104,9 @@ export class Publisher {
   }
 
   /**
-   * Publishes a message without a value, after a switch to another edge. It names our last message
-   * as its predecessor, so the subscribers here notice if they lack what we sent at the other edge.
+   * Called after a switch to another edge, whose subscribers may lack what we sent at the old one.
+   * It publishes an empty message that names our last message as its predecessor, so that they can
+   * detect the gap.
    */
   async announceLastMessage(): Promise<void> {
     if (this.#predecessors.length === 0 || this.#isAnnouncing) {
@@ -213,7 +216,10 @@ export class Publisher {
     dispatch({ kind: 'publish', ...signed })
   }
 
-  /** Signs a message again whose timestamp the relay has refused, as happens after a sleep. */
+  /**
+   * Called when the relay has refused a message because of its timestamp, as happens after the
+   * device has slept. Signs the message again with the current time, which gives it a new id.
+   */
   dateAgain(id: string): void {
     const outgoing = this.#awaitingAnswer.get(id)
     this.#awaitingAnswer.delete(id)
@@ -237,7 +243,8 @@ export class Publisher {
     }
 
     if (effect.kind === 'sent') {
-      // Messages before this one can no longer become the predecessor of the next.
+      // The relay has accepted this message, so we will never have to fall back on an earlier one
+      // as the predecessor of the next.
       this.#predecessors.splice(0, Math.max(0, this.#predecessors.indexOf(id)))
     }
 

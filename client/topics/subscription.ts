@@ -122,8 +122,9 @@ export class Subscription {
       this.#runner.dispatch({ kind: 'moved' })
     })
 
-    // After a normal close, pending messages get a moment to be accepted before the socket closes.
     resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
+
+    // After a normal close, pending messages get a moment to be accepted before the socket closes.
     resource.onEnd = async (error) => {
       if (error === undefined) {
         await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
@@ -162,8 +163,9 @@ export class Subscription {
   // ---- the relay --------------------------------------------------------------------------------
 
   /**
-   * Returns a frame that makes the relay remove silent subscribers, if it is our turn to send one
-   * with a ping. A lone subscriber sends none, because there is nobody to remove.
+   * The relay removes subscribers that have gone silent when it receives a `sweep` frame. Each
+   * subscriber adds one to its ping at random, so that about `TOPIC_SWEEPERS` of them do so in each
+   * round of pings. A lone subscriber sends none, because there is nobody to remove.
    */
   #sweepRequest(): Uint8Array | undefined {
     const isOurTurn = this.#size > 1 && Math.random() * this.#size < TOPIC_SWEEPERS

@@ -1,4 +1,6 @@
-// What topics contribute to the client's reports: their links, and the spans of their messages.
+// Adds topics to the monitoring reports that the client sends to the edge. subscription.ts uses it
+// to report its links to other subscribers (its *neighbours*), and to record a tracing span for
+// each sampled message.
 
 import { readTraceId, type TopicMessage } from '../../protocol/topics/message.ts'
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'

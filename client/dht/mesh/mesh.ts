@@ -2,8 +2,10 @@
 // machine, exchanges hellos with connected peers, and verifies records. The DHT queries the mesh
 // alongside the edge, and relies on the mesh alone while no edge is reachable.
 //
-// A "neighbour" is a connected peer whose hello has proved its node id. An "item" is a record or a
-// provider entry, which the machine treats alike.
+// A *node id* is a peer's position in the key space, and costs a proof of work (node-id.ts). A
+// *neighbour* is a connected peer whose hello has proved its node id. An *item* is a record, or an
+// entry which says that a peer provides some content. The machine treats both alike.
+// peer-discovery.ts finds the peers to connect to.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -97,7 +99,7 @@ export class Mesh implements DhtSource {
   #lastNeighbour = 0
   readonly #lookupResolvers = new Map<number, (result: LookupResult) => void>()
   #lastLookupId = 0
-  /** This field, the machine and its runner are set once the node id is ready. */
+  /** Our node id and its proof. This, `#machine` and `#runner` are undefined until `begin` ends. */
   #node: LocalNode | undefined
   #starting = Promise.resolve()
   #machine: MeshNode | undefined

@@ -1,5 +1,6 @@
-// This client's node id in the mesh, and the messages that carry its proof of work. The proof is
-// valid for a week and is stored, so that it does not have to be recomputed on every page load.
+// Generates this client's *node id*, which is its position in the mesh (the peer-to-peer half of
+// the DHT), and defines the messages that carry it. A node id requires a proof of work. The proof
+// is valid for a week and is stored, so that it does not have to be recomputed on every page load.
 //
 // An "era" is the number of the week, and a "claim" is an era together with its proof of work.
 

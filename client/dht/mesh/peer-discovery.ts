@@ -1,5 +1,6 @@
-// Hosts the discovery machine (protocol/dht/mesh/discovery), which finds other mesh nodes in hidden
-// rooms and decides which of them to stay connected to.
+// Finds other nodes of the *mesh*, the peer-to-peer half of the DHT, on behalf of mesh.ts. Nodes
+// meet in hidden rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to
+// join, and which of their members to stay connected to. This file carries that out.
 //
 // Each room is identified by `bits`, the prefix that the node ids of its members share. The
 // "holder" is our handle on the connection pool, which keeps a link open for as long as we hold it.

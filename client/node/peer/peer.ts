@@ -1,5 +1,8 @@
-// Starts an always-on peer, which is a Node client with a persistent identity, bandwidth and disk
-// limits, and a list of tasks.
+// Starts an always-on peer, which is a Node client with a persistent identity, and limits on its
+// bandwidth and disk use. Each duty in its options, such as staying in a room or keeping a
+// document, becomes a *task*. tasks.ts supervises and restarts the tasks, and storage-tasks.ts
+// implements those that store data. The peer's *admins* can add and remove such tasks while it
+// runs.
 
 import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -39,7 +42,8 @@ export async function openPeer(
 
     await storageTasks.restore()
 
-    // An admin may ask for content at any time.
+    // Other peers need a room in which to download our content. We join it even without content if
+    // there are admins, because they may add some at any time.
     const mayHaveContent = admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content')
     if (mayHaveContent) {
       tasks.add(downloadRoomTask(waypost))

@@ -1,5 +1,7 @@
-// Implements the tasks that store documents and content on disk. It also persists the admin
-// requests that create these tasks.
+// Implements the tasks with which an always-on peer keeps copies of shared documents and DHT
+// content, within its disk limit. tasks.ts starts each task, and starts it again when it is over.
+// The peer's admins can add such tasks while it runs. Their requests are stored on disk, so that
+// they survive a restart.
 
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
@@ -119,7 +121,8 @@ export class StorageTasks {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, inviteUrl)
 
-    // This peer makes no edits. Any that a full disk has left unsaved are copies of the members'.
+    // `close` rejects if changes could not be saved, for example on a full disk. We only report
+    // that, because this peer makes no edits of its own, and the members still have theirs.
     const close = () =>
       document
         .close()
@@ -172,7 +175,8 @@ export class StorageTasks {
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
 
-    // The size is known only once the download has begun, so we check it there.
+    // The size is known only once the download has begun, so the progress callback checks it, and
+    // aborts the download if the content does not fit.
     const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {
       try {
         if (total > CONTENT_MB_MAX * MB) {

@@ -113,7 +113,8 @@ export class Tasks {
         return
       }
 
-      // A routine restart is not worth a line in the log.
+      // Some tasks are restarted routinely, for example to renew content. We log only the first
+      // start, and a recovery from a failure.
       const wasActive = entry.running !== undefined && entry.problem === undefined
       if (!wasActive) {
         this.#log(`${title}: active`)
