@@ -1,5 +1,6 @@
-// The calls with which the application's server finds and deletes attachments. It needs no
-// reference for that, and so cannot read them.
+// The calls with which the application's server lists and deletes attachments. They work without an
+// attachment's *reference*, which contains its key, so the server cannot read the attachments that
+// it lists.
 
 import type { AttachmentPage } from '../../protocol/attachments/service.ts'
 import type { Transport } from './transport.ts'
@@ -46,7 +47,8 @@ export interface AttachmentCalls {
 export function attachmentCalls(transport: Transport): AttachmentCalls {
   return {
     async listAttachments(filter = {}) {
-      // The list is usually deleted next, so a filter with a mistake must not match everything.
+      // Callers usually go on to delete what they have listed. So we reject a mistyped filter,
+      // which would otherwise match every attachment.
       const isValid = ([name, value]: [string, unknown]) =>
         (name === 'room' || name === 'userId') && typeof value === 'string'
       if (typeof filter !== 'object' || !Object.entries(filter).every(isValid)) {

@@ -1,5 +1,6 @@
-// Reads, edits and restores the documents of rooms. Their content is applied here, in the caller,
-// because a writer can make that take minutes, and the backend's object serves every room.
+// Reads, edits and restores the documents of rooms for the application's server. The backend
+// fetches and stores their updates, but we apply them here, in the calling process. A malicious
+// writer can make that take minutes, and the backend serves every room.
 //
 // A document is stored as a *log* of Yjs updates. A *checkpoint* is a snapshot that replaces the
 // beginning of the log. The *backend* is the Durable Object that acts for the application's server.
@@ -13,7 +14,10 @@ import type { Transport } from './transport.ts'
 
 /** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
 const CHECKPOINT_BYTES_MAX = JOB_BYTES_MAX - KIB
-/** Leaves space for the deletions after which the content fits in a checkpoint again. */
+/**
+ * Above this size of the log, we refuse edits that add content. That leaves space for the deletions
+ * which make the content fit in a checkpoint again.
+ */
 const GROWTH_BYTES_MAX = LOG_BYTES_MAX - MIB
 
 export async function read(
@@ -75,8 +79,9 @@ function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
 }
 
 /**
- * Resolves to the log's updates. If the edge asks for a checkpoint, we build and offer one, because
- * a log that only the server writes would get none otherwise.
+ * Resolves to the log's updates. The edge cannot read a log, so it asks its writers for
+ * checkpoints. We build one if it asks us, because a log that only the server writes would
+ * otherwise never be compacted.
  */
 async function readAndCompact(
   transport: Transport,

@@ -1,9 +1,10 @@
-// The login handler, and the calls with which an application's server ends logins. The edge stores
-// which logins have ended, but tokens and identity secrets are made here, so IDENTITY_SECRET does
-// not have to be in the edge's Worker.
+// Implements the *login handler*, which answers a page's requests for a token, and the calls with
+// which an application's server ends logins. The edge stores which logins have ended. Tokens and
+// identity secrets are made here, so that IDENTITY_SECRET does not have to be in the edge's Worker.
 //
 // A *login* is a session of the application, identified by the time at which it began. A *visit* is
-// one request of a page, which the edge admits unless its login has ended.
+// one request of a page to the handler. We report each visit to the edge, which admits it unless
+// its login has ended.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
@@ -101,7 +102,10 @@ const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 /** How often one login may ask the handler in this process. A page load asks once. */
 const LOGIN_RATE = { perSecond: 2, burst: 60 }
 const LIMITED_LOGINS_MAX = 10_000
-/** Each attempt at a replacement repeats its revocation, in case the last one was interrupted. */
+/**
+ * The lower rate limit for requests to replace the identity. Each one revokes the user's other
+ * logins again, in case the previous attempt was interrupted.
+ */
 const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
 const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
 
@@ -136,7 +140,8 @@ async function authorize(
   httpRequest: Request,
   loginAccess: LoginAccess | null | undefined,
 ): Promise<Response> {
-  // The token is dated before anything is awaited, so a revocation during this call refuses it.
+  // We take the token's date before anything is awaited. If the user is revoked during this call,
+  // the token is then older than the revocation, and the edge refuses it.
   const nowMs = Date.now()
 
   const parsed = await readRequest(httpRequest)
@@ -153,7 +158,9 @@ async function authorize(
   checkAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
-  // A page that was opened for one user must not act on the login of the next.
+  // The page names the user for whom it was opened. If someone else has logged in since, the page
+  // must not act on that login, for example by ending it. So we treat its request as a plain
+  // `connect`.
   const { userId } = access
   const isSameUser = (request.userId ?? userId) === userId
   const { action, wantsSecret }: LoginRequest = isSameUser ? request : { action: 'connect' }
@@ -167,7 +174,8 @@ async function authorize(
     return refuseLogin('untracked')
   }
 
-  // Each action has its own allowance, so a thief with the same cookie cannot prevent signing out.
+  // Each action has its own rate limit. A thief with the same cookie thus cannot prevent signing
+  // out by flooding us with other requests.
   const bucket = JSON.stringify([transport.network, userId, loggedInAtMs, action])
   const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
   const waitMs = requestsByLogin.takeOrWaitMs(bucket, rate, nowMs)
@@ -226,7 +234,10 @@ function tooManyRequests(waitMs: number): Response {
   return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
 }
 
-/** The id comes from a page, so the application's function sees it only if a user could have it. */
+/**
+ * Asks `knownUsers` about a user id. The id comes from a page and is untrusted, so we validate it
+ * before the application's function sees it.
+ */
 async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string) {
   if (knownUsers === undefined || userId === '' || accessProblem({ userId }) !== undefined) {
     return false
@@ -236,7 +247,8 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
     return knownUsers.includes(userId)
   }
 
-  // A query's empty list of rows would count as true.
+  // We insist on a boolean. A function that returns a database query's rows by mistake would
+  // otherwise admit everyone, because even an empty array is truthy.
   const isKnown: unknown = await knownUsers(userId)
   if (typeof isKnown !== 'boolean') {
     throw new TypeError('authorize: knownUsers must return true or false')
@@ -267,9 +279,11 @@ async function signOutEverywhere(
   userId: string,
   { isByServer }: { readonly isByServer: boolean },
 ): Promise<void> {
-  // Many applications date their logins in whole seconds, so the logins that end must be those
-  // before a whole second. We wait for it first, because the calling page should get its new cookie
-  // right after its sockets were revoked, before it asks the handler with the old one.
+  // Many applications date their logins in whole seconds. To tell the old logins from a new one, we
+  // therefore end those before the next whole second, and wait until that has begun.
+  //
+  // We wait before revoking rather than after it. The calling page reconnects when its sockets are
+  // revoked, and should have its new cookie before it asks the handler again.
   const nextSecondMs = (Math.floor(Date.now() / SECOND_MS) + 1) * SECOND_MS
   await sleep(nextSecondMs + TIMER_MARGIN_MS - Date.now())
 
@@ -334,7 +348,10 @@ function checkUserId(caller: string, userId: string): void {
   }
 }
 
-/** A login from the future would survive signing out everywhere. */
+/**
+ * Throws unless this is a valid date that is not in the future. A login with a future date would
+ * survive signing out everywhere.
+ */
 function checkLoginTime(caller: string, loggedInAt: Date): void {
   const timeMs = loggedInAt instanceof Date ? loggedInAt.getTime() : Number.NaN
   const isPlausible = timeMs > 0 && timeMs <= Date.now() + CLOCK_SKEW_MS

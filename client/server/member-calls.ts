@@ -1,5 +1,6 @@
-// The calls with which the application's server acts as a member of its network. They check their
-// arguments here, and leave the work to the backend's Durable Object (member/).
+// The calls with which the application's server acts as a member of its network: it sends messages,
+// reads and edits documents, and adds users. They check their arguments here, and send most of the
+// work as jobs to the backend's Durable Object (member/), which runs a Waypost client.
 
 import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
@@ -160,7 +161,9 @@ async function send(
   throw new TypeError('send: `to` must be either { userId } or { room }')
 }
 
-/** Enrols the user first, if the user turns out to be unknown. */
+/**
+ * Sends mail to a user. If the user has never logged in, we publish the user's keys and try again.
+ */
 async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise<string> {
   try {
     return await server.transport.run('sendToUser', mail)
@@ -182,7 +185,8 @@ function checkDocumentVersion(
     throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
   }
 
-  // A date in the wrong place must not silently name the latest version.
+  // We check the options strictly. If a caller passed a Date in place of `{ at }`, or misspelled
+  // `at`, the call would otherwise silently use the latest version.
   const { at, ...otherOptions } = options
   const isDate = at instanceof Date && at.getTime() >= 0
   const hasUnknownOptions = options instanceof Date || Object.keys(otherOptions).length > 0
@@ -275,8 +279,9 @@ async function enrol({ transport, identitySecret }: Server, userIds: string[]): 
     })),
   )
 
-  // An edge elsewhere must never see a secret. One in this Worker has IDENTITY_SECRET anyway, and
-  // its object has the CPU time that a request lacks.
+  // Deriving the keys is slow. If the edge runs in this Worker, it has IDENTITY_SECRET anyway, so
+  // we leave that to the backend's object, which has more CPU time than a request. An edge
+  // elsewhere must never see a secret, so then we derive the keys here.
   if (transport.isLocal) {
     await transport.run('enrolUsers', { users })
   } else {

@@ -1,7 +1,9 @@
-// Asks the directory about users and keys, and passes its answers to the pins. Only the pins say
-// which key a user has. This file remembers just when it has asked, and who is a guest.
+// Looks up users and keys in the edge's user directory, on behalf of users.ts.
 //
-// A *pin* is the key that this device has recorded for a user. A *guest* is a peer without a user.
+// A *pin* is the key that this device has recorded for a user. Each answer of the directory first
+// updates the pins, and the result of a lookup is then read from them, so that the edge cannot
+// silently change a verified user's key. We also cache recent answers, to avoid repeating requests.
+// A *guest* is a peer without a user.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -14,7 +16,10 @@ import { getAccount, getEdges, leaseClockMs } from '../core/internals.ts'
 import type { Pins } from './pins.ts'
 import { request } from './requests.ts'
 
-/** How long an answer is reused. Mail looks again sooner if the identity's mailboxes are gone. */
+/**
+ * How long an answer is reused. Mail asks again sooner if it finds that the mailboxes of the user's
+ * key no longer exist.
+ */
 const FOUND_CACHE_MS = 60_000
 /** How long a peer counts as unknown. It is short because the peer may be enrolling. */
 const NOT_FOUND_CACHE_MS = 5_000
@@ -96,7 +101,8 @@ export class Lookups {
       return holder
     }
 
-    // The last answer may be from before the replacement.
+    // The key is one that its user has replaced, and we need to know when. A cached answer may be
+    // from before the replacement, in which case we ask the edge again.
     const recent = await this.#lookUp({ peer })
     const { replacedAtMs } =
       recent.replacedAtMs === undefined ? await this.#queryEdges({ peer }) : recent
@@ -111,8 +117,9 @@ export class Lookups {
   }
 
   /**
-   * A room or topic may show a pinned user with another key, which is either a new identity or an
-   * ephemeral one. Only the directory can tell.
+   * Called when a room or topic shows a user with this key. If we have pinned a different key for
+   * that user, the user has either replaced the identity or is using an ephemeral one. Only the
+   * directory can tell which, so we ask it once.
    */
   noticeKey(userId: string, id: string): void {
     const { table } = this.#pins
@@ -129,7 +136,10 @@ export class Lookups {
     })
   }
 
-  /** Concurrent callers share one promise, so that their messages stay in order. */
+  /**
+   * Like `#queryOrUsePin`, but reuses a recent answer. Concurrent callers share one promise, so
+   * they resume in the order of their calls, and their messages stay in order.
+   */
   #lookUp(query: Query): Promise<DirectoryAnswer> {
     const key = JSON.stringify(query)
     const recent = this.#recentLookups.get(key)
@@ -140,7 +150,8 @@ export class Lookups {
     const lookup = { untilMs: leaseClockMs() + FOUND_CACHE_MS, answer: this.#queryOrUsePin(query) }
     this.#recentLookups.set(key, lookup)
 
-    // Only a successful answer with a pin is reused for the full time.
+    // Only an answer that has left us with a pin is reused for the full time. An unknown key is
+    // cached briefly, and an unknown user or a failure not at all.
     lookup.answer.then(
       () => {
         if (this.#findPin(query) === undefined) {
@@ -223,7 +234,11 @@ export class Lookups {
     return { isGuest }
   }
 
-  /** A client without a token does not wait for an edge that is probably open. */
+  /**
+   * Returns true if there is no directory to ask. Only a *closed* edge, which restricts access, has
+   * users. A client with neither a token nor a user is probably on an open edge, so it checks that
+   * first.
+   */
   async #shouldSkipDirectory(query: Query): Promise<boolean> {
     const { edge, waypost } = this.#host
     if (getAccount(this.#host).hasToken || waypost.userId !== undefined) {
@@ -232,8 +247,8 @@ export class Lookups {
 
     const info = await withDeadline(edge.info(), PIN_FALLBACK_MS, () => undefined)
 
-    // The edge did not answer in time. A peer then counts as a guest, but a user is still looked
-    // up.
+    // The edge has not answered in time. We then treat a key as that of a guest, but still look up
+    // a user id.
     if (info === undefined) {
       return 'peer' in query
     }

@@ -1,10 +1,11 @@
-// The host of the table of pins (protocol/users/pins.ts), which all tabs of a device share.
+// Stores this device's pins, and keeps them in sync between its tabs. A *pin* is the key that the
+// device has recorded for a user. `PinTable` (protocol/users/pins.ts) decides how pins change, and
+// this class does the reading and writing.
 //
-// Each pin is one numbered row, and a changed pin moves to a new number, so a tab catches up by
-// reading the rows after the last one that it knows. It does so under a lock before each write.
-// Otherwise it could move the pin of a user whom another tab has just verified.
-//
-// A *pin* is the key that this device has recorded for a user.
+// Each pin is stored as one numbered row, and a changed pin moves to a new, higher number. A tab
+// therefore catches up by reading the rows after the last one that it knows. It does so under a
+// lock before each write. Otherwise it could overwrite the pin of a user whom another tab has just
+// verified.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -84,9 +85,13 @@ export class Pins {
     return pin?.change === undefined ? undefined : keyChangedError(pin.userId)
   }
 
-  /** Applies an answer of the directory. If the storage fails, it applies to this tab alone. */
+  /**
+   * Updates the user's pin from an answer of the edge's user directory. If the storage fails, the
+   * change applies to this tab alone.
+   */
   async observe(record: UserRecord): Promise<void> {
-    // Most answers change nothing, and need no lock.
+    // `table.observe` only computes the new pin, if there is one. Most answers change nothing, so
+    // we check that first, and compute it again under the lock only if necessary.
     if (this.table.observe(record) === undefined) {
       return
     }

@@ -1,9 +1,10 @@
-// Replaces a user's identity. The documents move first and the directory changes last, so the old
-// identity keeps working until the last step, and an interrupted replacement can simply be
+// Replaces a user's identity with a new one, for example after a device has been stolen. The user's
+// documents move to the new identity first, and the edge's user directory changes last. The old
+// identity thus keeps working until the last step, and an interrupted replacement can simply be
 // repeated. See docs/decisions/0012-users.md.
 //
-// An open edge has no directory, so there a replacement only moves the documents and changes this
-// device's key.
+// An *open* edge admits everyone and has no directory, so there a replacement only moves the
+// documents and changes this device's key.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -69,8 +70,9 @@ export async function runReplacement(
   const issued = await account.login?.beginReplacement({ wantsSecret: isFromServer })
   const secret = options.secret ?? (issued?.secret as IdentitySecret)
 
-  // A thief may have kept this device from enrolling, by using up the user's storage budget.
-  // Beginning the replacement has refilled the part for recovery, so we try again.
+  // This device must be in the directory before it can replace the identity. A thief may have
+  // prevented that by using up the user's storage budget. Beginning the replacement has refilled
+  // the part of the budget that is reserved for recovery, so we try to enrol again.
   const users = getUsers(waypost)
   if (account.hasToken) {
     await users.requireEnrolment()
@@ -101,8 +103,8 @@ export async function runReplacement(
     issued?.abandoned,
   )
 
-  // The edge closes this client during the last step. The application must not hear of that, and
-  // leave the page, before we have finished.
+  // The edge closes this client as soon as the directory has the new identity. We delay the closing
+  // until we have finished, because the application may react to it by leaving the page.
   host.onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
   void account.close(identityError('identity-replaced', 'this identity has been replaced'))
@@ -111,8 +113,9 @@ export async function runReplacement(
 }
 
 /**
- * Checks the token in advance. The documents move before the edge sees the replacement, so a
- * refusal then would leave them with a key that it does not accept.
+ * Rejects unless the user's token allows replacing the identity. We check that in advance, because
+ * the documents move before the edge sees the replacement. A refusal at that point would leave them
+ * with a key that the edge does not accept.
  */
 async function requireRightToReplace(edge: EdgeAccess): Promise<void> {
   const init = { withNewToken: true }

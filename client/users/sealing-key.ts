@@ -1,9 +1,10 @@
-// Each enrolled identity publishes a signed sealing key in the user directory, so that others can
-// encrypt for it while it is offline. Unlike a prekey, this key is the same on all devices and
-// never expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is
-// kept for a user's next login.
+// Derives, signs and downloads *sealing keys*. A sealing key is a public encryption key that each
+// user's identity publishes in the edge's user directory, so that others can encrypt for it while
+// it is offline.
 //
-// A *sealing key* is a public key for encryption, as opposed to one for signatures.
+// Unlike the prekeys of ordinary mail, this key is the same on all of the user's devices and never
+// expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is kept
+// for a user's next login.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -1,7 +1,9 @@
-// This client's view of the user directory: its own user and device, and the keys of other users.
+// This client's view of the *user directory*, the edge's record of which identity key and which
+// devices belong to each user. `Users` combines three parts:
 //
-// To *enrol* is to enter this device and its identity in the directory (enrolment.ts). A *pin* is
-// the key that this device has recorded for a user (pins.ts).
+// `Enroller` *enrols* this device, which means entering it and its identity in the directory.
+// `Lookups` asks the directory about other users. `Pins` stores the answers: a *pin* is the key
+// that this device has recorded for a user, and lets it notice when that key changes.
 
 import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -32,14 +34,18 @@ interface UsersEvents {
 
 export class Users {
   readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
-  /** Resolves when `connect()` may, and rejects if it must. */
+  /**
+   * `connect()` waits for this promise, and fails if it rejects. It is the result of starting this
+   * device's enrolment, which only a persistent identity does.
+   */
   readonly ready: Promise<void>
   readonly pins: Pins
   readonly #host: FeatureHost
   readonly #lookups: Lookups
   readonly #enroller: Enroller
   /**
-   * True while this device signs out, when the edge's refusals are expected and must not close it.
+   * True once this device has begun to remove itself from the directory. The edge then refuses it,
+   * which is expected and must not close the client.
    */
   #isRemovingSelf = false
 
@@ -104,7 +110,10 @@ export class Users {
     return { id: await this.deviceId(), key: toBase64url(await this.#deviceKey()) }
   }
 
-  /** This random secret is not included in backups, and the user's other devices never learn it. */
+  /**
+   * Resolves to this device's random secret, and creates it on first use. It is not included in
+   * backups, and the user's other devices never learn it.
+   */
   async #deviceKey(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
@@ -154,9 +163,9 @@ export class Users {
   }
 
   /**
-   * Closes the client. A removal is stored, so that the device does not open the user's data again
-   * while it is offline. With `auth` the login decides that, because a new one lets the device
-   * back.
+   * Closes the client. If the reason is that this device has been removed, we store that, so that
+   * it does not open the user's data again when it starts offline. A client with `auth` goes by its
+   * login instead, because a new login admits the device again.
    */
   close(error: WaypostError): Promise<void> {
     if (error.reason === 'device-removed') {
@@ -181,7 +190,10 @@ export class Users {
     return { userId, id: pin.id, previousIds: this.pins.table.formerKeysOf(pin) }
   }
 
-  /** Like `find`, but for purposes that give the user nothing, and so need no approved key. */
+  /**
+   * Like `find`, but does not reject if the user's new key awaits approval. Use it for purposes
+   * that give the user no messages or access.
+   */
   async findPin(userId: string, options?: { isFresh?: boolean }): Promise<Pin> {
     if (typeof userId !== 'string') {
       throw new TypeError('userId must be a string')
@@ -195,7 +207,10 @@ export class Users {
     return pin
   }
 
-  /** A server that derives its users' keys can publish them before a user's first login. */
+  /**
+   * Asks the application's server to enrol a user who has never logged in, and looks the user up
+   * again. Only a server that derives its users' keys can do that.
+   */
   async #addUser(userId: string): Promise<Pin | undefined> {
     const { login } = getAccount(this.#host)
     if (!login?.hasServerSecret) {

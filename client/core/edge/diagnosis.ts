@@ -1,5 +1,6 @@
-// Finds out why a socket failed. The URL may not belong to a Waypost edge, or the network may block
-// WebSockets.
+// Finds out why a socket to the edge has failed, because a browser reports no cause. The URL may
+// not belong to a Waypost edge, or the network may block WebSockets. `Edges` calls `diagnose` after
+// a failure, and the next connection attempt waits for the result.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -21,7 +22,10 @@ interface Edge extends EdgeAddress {
 
 /** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
 const PROBE_WAIT_MS = 3_000
-/** A single probe can fall into a short fault, so the tunnel needs this many to fail. */
+/**
+ * How many test WebSockets must fail before we switch to HTTP, because a single one may fail by
+ * chance.
+ */
 const SOCKET_PROBES = 2
 
 const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
@@ -37,13 +41,15 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
     return
   }
 
-  // This server has never answered like an edge. Its description shows whether it is one.
+  // This server has never answered like an edge, so we request its description (GET /v1/bootstrap)
+  // to find out whether it is one.
   if (!edge.isKnown) {
     await edge.fetchInfo().catch((problem: unknown) => recordRefusal(edge, problem))
   }
 
-  // Blocked WebSockets fail without a reason, while HTTP keeps working. The HTTP request also
-  // records why the edge fails, so it is sent even if we already use a tunnel.
+  // If WebSockets are blocked, they fail without a reason while HTTP keeps working. We send the
+  // HTTP request even if we already use a tunnel, because its failure is recorded in `edge.problem`
+  // and explains the socket's.
   const hasOnlySocketFailed = isSilent && (await answersHttp(edge))
   if (!hasOnlySocketFailed) {
     return
@@ -63,9 +69,12 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
 }
 
 /**
- * HTTP must work after each failed probe, so that a restarting edge is not mistaken for a proxy. A
- * late answer counts too, because browsers delay new WebSockets after failed ones (RFC 6455,
- * section 7.2.3), and run only one handshake with a host at a time (section 4.1).
+ * Resolves to true if every test WebSocket fails while HTTP works. We check HTTP after each failed
+ * test, so that a restarting edge is not mistaken for a blocking proxy.
+ *
+ * A test that succeeds after we have stopped waiting for it still counts. Browsers delay new
+ * WebSockets after failed ones (RFC 6455, section 7.2.3), and run only one handshake with a host at
+ * a time (section 4.1).
  */
 async function blocksWebSockets(edge: Edge): Promise<boolean> {
   let hasAnswered = false

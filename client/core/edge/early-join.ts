@@ -1,8 +1,10 @@
-// Opens a room's socket while the core is still downloading, and buffers what arrives.
+// Opens a room's socket while the rest of the client (the *core*) is still downloading, and buffers
+// what arrives. `connect()` uses this for rooms that the application joins before the client
+// exists. `EarlyJoin` is one such socket, and `EarlyJoins` holds them by room.
 //
-// This code reads no frames and never retries. The room's ordinary connection adopts the socket as
-// its first attempt, and so handles every refusal. If the socket has been abandoned by then, that
-// connection opens its own.
+// This code reads no frames and never retries. Once the core has loaded, the room's ordinary
+// connection *adopts* the socket as its first attempt, and so handles every refusal. If the socket
+// has been abandoned by then, that connection opens its own.
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
@@ -11,19 +13,22 @@ import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join
 import { nowMs } from '../base/monotonic-time.ts'
 import type { Edge } from './edge.ts'
 
-/** The others see us in the room but get no answer, so we leave if the core takes longer. */
+/**
+ * How long an early socket waits to be adopted before we leave the room. Until it is adopted, the
+ * other members see us in the room, but get no answers from us.
+ */
 export const EARLY_JOIN_WAIT_MS = 10_000
 
 /**
- * Allows for the roster of a large room, and an answer to our hello from each member of a small
- * one.
+ * The socket is abandoned if it buffers more than this. The limit allows for the member list of a
+ * large room, or for a handshake answer from each member of a small one.
  */
 export const EARLY_JOIN_BYTES_MAX = 2 ** 20
 
 /** The close code that tells the room that we are not coming back. */
 const CLOSE_NORMAL = 1_000
 
-/** Empty messages take memory too. */
+/** Added to the size of each buffered message, because even an empty one takes memory. */
 const MESSAGE_OVERHEAD_BYTES = 100
 
 export const roomPath = (room: string) => `v1/rooms/${encodeURIComponent(room)}`
@@ -46,7 +51,10 @@ export class EarlyJoin {
   readonly credentials: Uint8Array
   /** The first message of a handshake, which travels with the join to save a round trip. */
   readonly hello: Promise<Hello>
-  /** The pass or the pass request, followed by the token. */
+  /**
+   * The socket's credentials: the edge's pass or a signed request for one, followed by the
+   * application's token.
+   */
   readonly pass: Promise<string>
   /** True once the socket has been adopted or abandoned. */
   isOver = false
@@ -64,7 +72,8 @@ export class EarlyJoin {
 
     Promise.all([this.hello, this.pass])
       .then(([hello, pass]) => this.#open(room, hello, pass))
-      // The ordinary connection awaits the same promises and makes the same call, and reports this.
+      // We can ignore a failure here. The room's ordinary connection awaits the same promises and
+      // opens a socket in the same way, so it meets the same error and reports it.
       .catch(() => {})
   }
 
@@ -151,7 +160,10 @@ export class EarlyJoin {
 
 /** The rooms that the application has asked for before its client exists. */
 export class EarlyJoins {
-  /** A room has no join until the identity is open. */
+  /**
+   * The value is undefined for a room that waits for `start`, because a join needs the client's
+   * identity.
+   */
   readonly #byRoom = new Map<string, EarlyJoin | undefined>()
   readonly #onJoin: (edge: Edge) => void
   #edge: Edge | undefined
@@ -185,7 +197,10 @@ export class EarlyJoins {
     }
   }
 
-  /** Called before the client is created. A later socket could supersede one of the client's. */
+  /**
+   * Called before the client is created. The client opens its own sockets from then on, and the
+   * edge could close one of those in favour of a later early socket to the same room.
+   */
   stopAccepting(): void {
     this.#isAccepting = false
   }
@@ -197,7 +212,10 @@ export class EarlyJoins {
     return join
   }
 
-  /** A join that has started is remembered, because its request may still reach the room. */
+  /**
+   * Gives up joining the room. A join that has started stays in the map, because its request may
+   * still reach the room, and a later connection to that room has to expect that.
+   */
   cancel(room: string): void {
     const join = this.#byRoom.get(room)
     if (join === undefined) {

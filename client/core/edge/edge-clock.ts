@@ -42,6 +42,7 @@ export class EdgeClock {
   constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
 
+    // This callback runs when the device has slept, or its date has been changed.
     const stop = watchClock(() => {
       // The edge is contacted only once a feature has asked for its time.
       if (this.#ready === undefined) {
@@ -65,8 +66,8 @@ export class EdgeClock {
   readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
 
   /**
-   * Like `dateMs`, but does not lag behind just after the device has slept. Use it for a deadline
-   * that must not come early.
+   * Like `dateMs`, but never too early. Monotonic time may stand still while the device sleeps, so
+   * `dateMs` can lag behind until the clock has been set again.
    */
   latestDateMs(): number {
     return Math.max(this.dateMs(), wallClockMs() + this.#correctionMs)
@@ -110,7 +111,8 @@ export class EdgeClock {
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
-    // A cached description has an old time, so we ask again. The first request can be shared.
+    // The time is part of the edge's description of itself. A cached description has an old time,
+    // so we request a new one. If there is none yet, we share the client's first request for it.
     const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
 
     // If the request fails, `edge.problem` records the error, and the last known correction still

@@ -105,7 +105,8 @@ export async function readEdgeInfo(
     throw noAnswerError(url, cause)
   }
 
-  // A refusal without Waypost's error body must come from some other server.
+  // We report a failed response as the edge's error only if it has Waypost's error body or is
+  // temporary. Any other one comes from a different server, which `parseInfo` reports below.
   const body = parseJson(text)
   const isEdgeError = parseEdgeError(body).message !== undefined
   if (!response.ok && (isEdgeError || isTemporaryStatus(response.status))) {
@@ -115,7 +116,8 @@ export async function readEdgeInfo(
   const info = parseInfo(body, url)
   edge.client.storage ??= memoryStorage()
 
-  // Failover needs this list when the edge is down, so it must be stored beforehand.
+  // If this edge goes down, failover needs its list of other edges and can no longer ask for it. So
+  // we store the list now.
   if (info.others.length > 0) {
     const list = utf8(JSON.stringify(info.others))
     const changes = new Map([[otherEdgesKey(url, network), list]])
@@ -195,8 +197,8 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
 }
 
 /**
- * Reads the edge's time from the pass challenge, which is freshly generated and timestamped for
- * every response.
+ * Reads the edge's time from the challenge in its description. A challenge is what a client signs
+ * to be admitted, and the edge timestamps a new one for every response.
  */
 function parseEdgeTime({ challenge }: { challenge?: unknown }): number | undefined {
   const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
@@ -271,7 +273,10 @@ export function parseEdgeError(body: unknown): EdgeError {
   }
 }
 
-/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
+/**
+ * The error for a response that does not come from a Waypost edge. It counts as temporary, because
+ * a captive portal or a faulty deploy can cause it.
+ */
 export function foreignAnswerError(url: URL): WaypostError {
   return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
     hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',

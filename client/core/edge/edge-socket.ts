@@ -78,14 +78,15 @@ export class EdgeSocket {
   /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
   #accepted: 'current' | 'earlier' | 'none' = 'none'
   /**
-   * True if the newest socket has received neither a message nor a close code, or if the machine
-   * has abandoned that socket.
+   * True if the newest socket has received neither a message nor a close code from the edge, or if
+   * the machine has abandoned it. Diagnosis and failover use this to tell silence from a refusal.
    */
   #isSilent = false
   #isFirstSocket = true
   /**
-   * This socket's key in `Edge.rejections`. Undefined for a room or topic that the application
-   * opened itself.
+   * The key under which `Edge.rejections` remembers that the edge has refused this kind of
+   * background socket. Undefined for a room or topic that the application opened itself, whose
+   * refusals are not remembered.
    */
   readonly #rejectionKey: string | undefined
 
@@ -123,7 +124,9 @@ export class EdgeSocket {
     const { path, earlyJoin, dispatch } = this.#options
     const url = this.edge.socketAddress(path)
 
-    // An early socket that we cannot adopt may still reach the room before this one.
+    // Take over the early socket if it has made the same request. If we cannot, its request may
+    // still reach the room, and the edge would then close our new socket as superseded. `preceded`
+    // tells the machine to expect that.
     const early = earlyJoin?.adopt(this.edge, subprotocols)
     if (earlyJoin !== undefined && early === undefined && this.#isFirstSocket) {
       dispatch({ kind: 'preceded' })
@@ -136,7 +139,8 @@ export class EdgeSocket {
         this.#closeError = closeError(this.edge, code, reason)
       }
 
-      // Any other close code is an answer from the edge.
+      // The socket no longer counts as silent if the edge has closed it, which any code other than
+      // `CLOSE_ABNORMAL` shows.
       this.#isSilent &&= code === CLOSE_ABNORMAL
       dispatch({ kind: 'socketClosed', socket, code, reason })
     }
@@ -212,7 +216,8 @@ export class EdgeSocket {
       onClosed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
 
-    // The download gives up only once the renewal has been cancelled.
+    // The code that renews leases loads on demand. Its download is retried until this renewal is
+    // cancelled, so a failure needs no handling here.
     const requests = await loadRequests({ retryWhile: () => !signal.aborted }).catch(
       () => undefined,
     )
@@ -250,8 +255,8 @@ export class EdgeSocket {
     this.#closeError = undefined
     this.edge.problem = undefined
 
-    // The edge has admitted the user to a room or topic, so the user may have signed in since an
-    // earlier refusal.
+    // The edge has just admitted the user to one of the application's rooms or topics, so the user
+    // may have signed in. Background work that was refused earlier may therefore try again.
     const isOfApplication = this.#rejectionKey === undefined
     if (previously === 'none' && isOfApplication) {
       edges.forgetRefusal()
@@ -326,7 +331,8 @@ export class EdgeSocket {
       }
 
       const canUseEarlyPass = earlyJoin?.edge === edge && !earlyJoin.isOver
-      // With `room`, a signed request can stand in for a missing pass.
+      // If we have no pass yet, passing `room` gets us a signed pass request instead, which the
+      // room's route accepts in its place. That saves an HTTP request.
       const passOptions = needsPass ? { signal } : { room, signal }
       const pass = canUseEarlyPass
         ? await earlyJoin.pass
@@ -406,7 +412,8 @@ function closeError({ url }: Edge, code: number, reason: string): WaypostError |
     return new WaypostError(refusal, reason.replace(' ', ': '))
   }
 
-  // The explanation of a refused pass is a challenge, which is not meant for people.
+  // If the edge has refused a pass, the explanation holds a challenge for the next attempt, and is
+  // not meant for people.
   const isReadable = explanation !== '' && !refusal.startsWith('pass')
   const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
   return refusalError('edge-unreachable', isReadable ? explanation : fallback)

@@ -1,4 +1,5 @@
-// Represents one edge: its URL, and the pass that admits this client to it.
+// Represents one edge: its URL, its description of itself, and the pass that admits this client to
+// it. All sockets and requests to the edge share this object, and record their failures in it.
 //
 // A *pass* is a credential that the edge issues in exchange for a signed request. The request
 // answers a *challenge*, which may demand proof of work. A *token* comes from the application
@@ -287,8 +288,8 @@ export class Edge {
     const { identity, closed = signal } = this.client
     const address = this.address('v1/bootstrap')
 
-    // The response includes a ticket for reporting direct connection attempts, which is valid only
-    // for this endpoint.
+    // The response includes a signed ticket, which the edge's statistics of direct connection
+    // attempts use. It is valid only for the connection id that we name here.
     address.searchParams.set('tab', identity.connectionId)
 
     const send = this.client.fetch ?? fetch
@@ -322,6 +323,7 @@ export class Edge {
   #setPass(held: HeldPass): void {
     this.#heldPass = held
 
+    // Plan the renewal for between half of `PASS_RENEWAL_MS` and all of it before the pass expires.
     // The jitter keeps clients that joined together from renewing together.
     const expiresInMs = held.untilMs + EXPIRY_MARGIN_MS - Date.now()
     const leadMs = PASS_RENEWAL_MS * (1 - Math.random() / 2)

@@ -1,5 +1,9 @@
-// Manages a client's edges, one of which is in use at a time. Without the feature `failover`,
-// there is only one.
+// Manages a client's edges, one of which is in use at a time. Without the feature `failover`, there
+// is only one.
+//
+// Every socket reports its outcome to `socketEvent`. After a failure, this class starts a diagnosis
+// (diagnosis.ts) and informs failover (failover.ts), which may switch to another edge with
+// `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
@@ -23,8 +27,9 @@ export interface EdgeEvents {
    */
   online(isOnline: boolean, hadFailed: boolean): void
   /**
-   * The user's access may have changed unnoticed: a socket has opened after one had closed, or the
-   * edge has demanded an immediate renewal of a lease.
+   * The user's access rights may have changed without our noticing. This is emitted when a socket
+   * opens after one had closed, and when the edge demands that a socket prove its access again at
+   * once.
    */
   accessInDoubt(): void
 }
@@ -64,7 +69,10 @@ export class Edges {
   #startingFailover: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
 
-  /** `first` is the edge of the first URL, if it has already been used for an early join. */
+  /**
+   * `first` is the edge of the first URL, if `connect()` has already created it to join a room
+   * while the client was loading.
+   */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
     const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
     if (urls.length > EDGES_MAX || hasDuplicates) {
@@ -75,7 +83,8 @@ export class Edges {
     this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge
 
-    // An edge from an early join still has the client without `closed`.
+    // If `first` was given, it was created before our `closed` signal existed, so we update its
+    // `client`.
     this.current.client = this.client
   }
 
@@ -147,7 +156,8 @@ export class Edges {
     }
 
     if (outcome === 'accepted') {
-      // This stores the edge's list of fallbacks. If it fails, `edge.problem` records the error.
+      // Reading the edge's description stores its list of fallback edges, for a later outage. If
+      // the request fails, `edge.problem` records the error.
       if (this.client.isPersistent) {
         edge.fetchInfo().catch(() => {})
       }
@@ -177,7 +187,8 @@ export class Edges {
   }
 
   close(): void {
-    // Pending requests reject with this reason, and their callers take any other type for a bug.
+    // Pending requests reject with this reason. It must be a `WaypostError`, because their callers
+    // treat any other error as a bug.
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
     this.client.tokens?.close()
     this.failover?.close()

@@ -2,8 +2,9 @@
 // This class does everything else: it gets passes, pings, reconnects with backoff, and reacts to
 // network changes and to failover.
 //
-// The decisions are made by `ReconnectingSocket` (`#connection`), and `EdgeSocket` (`#socket`)
-// carries them out. A *pass* is the edge's credential for this client.
+// A state machine, `ReconnectingSocket` (`#connection`), decides when to connect, ping and retry,
+// and `EdgeSocket` (`#socket`) carries that out. Socket events and timers reach the machine through
+// `#runner` and `#receive`. A *pass* is the edge's credential for this client.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -93,7 +94,8 @@ export class FeatureSocket {
       path,
       room: room ?? scope,
       leaseHeaders: options.leaseHeaders,
-      // Only the route of a room or topic can issue a first pass during the upgrade.
+      // The route of a room or topic can issue a first pass while the socket connects. For any
+      // other route, we must have a pass beforehand.
       needsPass: !room,
       dispatch,
     })
@@ -128,7 +130,9 @@ export class FeatureSocket {
       },
     })
 
-    // The runner provides the timer, and keeps inputs in order. Effects use the callbacks above.
+    // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
+    // returns its effects. `connection` uses the callbacks above instead, so this adapter returns
+    // none.
     const machine = {
       receive: (input: Input, atMs: number) => {
         this.#receive(input, atMs)

@@ -34,7 +34,10 @@ export function callLoginHandler(
   return answerTo(sendRequest(auth, request, cancel))
 }
 
-/** A body can be read only once, but early-storage.ts also waits for the first answer. */
+/**
+ * Caches the parsed answer to each request. A response body can be read only once, but both
+ * `connect()` and early-storage.ts wait for the answer to the first request.
+ */
 const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 
 /**
@@ -45,6 +48,7 @@ export async function answerTo({ response, signal, cancel }: SentRequest): Promi
   answers.set(response, answer)
 
   try {
+    // If the caller has cancelled, its reason takes precedence over both an answer and a failure.
     return await answer.finally(() => cancel?.throwIfAborted())
   } catch (cause) {
     cancel?.throwIfAborted()
@@ -52,13 +56,17 @@ export async function answerTo({ response, signal, cancel }: SentRequest): Promi
   }
 }
 
-/** A device starts as its last user if the handler fails or is silent, but not if it refuses. */
+/**
+ * Returns true if, after this error from the handler, the client may start offline as the device's
+ * last user. That is allowed if the handler has failed or timed out, but not if it has refused.
+ */
 export function allowsOfflineStart(error: unknown): boolean {
   return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
 }
 
 async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Promise<LoginAnswer> {
-  // A refusal that has arrived counts even if its body is overdue, so it comes first in the race.
+  // The signal may have fired although the response has arrived, if only its body is late. A
+  // refusal needs no body and must still count, so `pending` comes first in the race.
   const response = await Promise.race([pending, orAborted(pending, signal)])
   const { ok, status } = response
 
@@ -102,7 +110,8 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
 }
 
 function handlerError(cause: unknown): WaypostError {
-  // Without a network, this is merely the first request that fails.
+  // If the device has no network, the login handler is not to blame, so we report that the device
+  // is offline.
   if (globalThis.navigator?.onLine === false) {
     return new WaypostError('edge-unreachable', 'this device is offline', { cause })
   }

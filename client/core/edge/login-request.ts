@@ -1,12 +1,16 @@
-// Sends a request to the application's login handler. This is part of a page's first script, so
-// that the first request is under way while login-handler.ts, which reads the answers, downloads.
+// Sends a request to the *login handler*, the application's route that says who is logged in. This
+// file is part of the first script that a page loads, so that the first request is under way while
+// login-handler.ts, which reads the answers, is still downloading.
 
 import type { LoginRequest } from '../../../protocol/core/access/login.ts'
 import type { ConnectOptions } from '../api.ts'
 
 export type Auth = NonNullable<ConnectOptions['auth']>
 
-/** A request that hangs must not stop a socket from reconnecting. */
+/**
+ * Timeout for the handler's answer, so that a request that hangs cannot stop a socket from
+ * reconnecting.
+ */
 const ANSWER_TIMEOUT_MS = 15_000
 
 /** How long a device waits for the handler before it starts offline, as its last user. */
@@ -14,7 +18,7 @@ const OFFLINE_AFTER_MS = 5_000
 
 export interface SentRequest {
   readonly response: Promise<Response>
-  /** Aborts with `cancel`, and if the answer is overdue. */
+  /** Aborts when `cancel` does, or when the request times out. */
   readonly signal: AbortSignal
   /** The caller's own signal. */
   readonly cancel: AbortSignal | undefined
@@ -43,8 +47,8 @@ export function sendRequest(
   const send = async () => (typeof auth === 'string' ? fetch(auth, init) : auth(init))
   const response = send()
 
-  // An answer that has arrived in time counts, however late it is read. `answerTo` reports
-  // failures.
+  // The code that reads the answer may load only after the timeout. So we download a copy of the
+  // body now, and disarm the timeout once that has finished. `answerTo` reports any failure.
   const stopTimeout = () => {
     timeout.onabort = null
   }
@@ -64,7 +68,8 @@ export function sendFirstRequest(
   { secret, replace, signal }: ConnectOptions,
   lastUserId: string | undefined,
 ): FirstRequest {
-  // A device without a last user will probably need the secret, and saves a request by asking now.
+  // On a device where nobody has logged in before, we will probably need the secret from which the
+  // user's identity is derived. Asking for it now saves a request.
   const isNewDevice = lastUserId === undefined
   const wantsSecret = isNewDevice && secret === undefined && replace?.identity !== true
   const timeoutMs = isNewDevice ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
@@ -72,7 +77,10 @@ export function sendFirstRequest(
   return { ...sendRequest(auth, { action: 'connect', wantsSecret }, signal, timeoutMs), lastUserId }
 }
 
-/** Returns undefined outside a page, where it takes more code to find the device's last user. */
+/**
+ * Like `sendFirstRequest`, but reads the last user from `localStorage`. Returns undefined outside a
+ * page, where that user is stored elsewhere and the code to read it has yet to load.
+ */
 export function sendFirstRequestOfPage(
   auth: Auth,
   options: ConnectOptions,

@@ -1,11 +1,12 @@
 // The login of a client that was connected with `auth`. It supplies the client's tokens, and closes
-// the client with `signed-out` when the login ends.
-//
-// The login handler grants everything in one token, so all sockets and requests share it. We ask
-// again when the edge has refused it, or when a new socket needs a room that it does not list.
+// the client with `signed-out` when the login ends. client/login.ts creates it.
 //
 // The *login handler* is the application's route that says who is logged in. Its answer for a
-// logged-in user is a *grant*: the token, with the rooms and documents that it covers.
+// logged-in user is a *grant*: a token, with the rooms and documents that it covers.
+//
+// That one token covers everything that the user may do, so all sockets and requests share it. We
+// ask the handler again when the edge has refused the token, or when a new socket needs a room that
+// the grant does not list.
 
 import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
 import {
@@ -22,8 +23,8 @@ import { type Auth, callLoginHandler } from './login-handler.ts'
 import { type TokenProvider, tokenSuffix } from './tokens.ts'
 
 /**
- * For how long new sockets share a token. The edge enrols a device only with a token of the last
- * five minutes.
+ * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an
+ * older token when it registers a device for a user.
  */
 const SHARED_FOR_MS = 4 * MINUTE_MS
 
@@ -46,7 +47,10 @@ export class LoginSession implements Login, TokenProvider {
   readonly ended = this.#ending.promise
   readonly #auth: Auth
   readonly #closing = new AbortController()
-  /** A socket that asks for a second time may have been refused, and so needs a new token. */
+  /**
+   * The sockets that have asked for a token before. One that asks again may have been refused with
+   * the current token, so it gets a new one.
+   */
   readonly #seenSockets = new WeakSet<object>()
   #grantedAtMs = 0
   #renewal: Promise<LoginGrant> | undefined
@@ -170,7 +174,8 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   async signOut(leave: () => Promise<unknown>): Promise<void> {
-    // This keeps `#end` from closing the client. The caller does that after deleting the data.
+    // The login is about to end, which would normally make `#end` close the client. This flag
+    // prevents that, because the caller must first delete the user's data.
     this.isSigningOut = true
 
     try {
@@ -181,7 +186,8 @@ export class LoginSession implements Login, TokenProvider {
         return
       }
 
-      // Removing the device has usually ended the login already, but the edge may have missed it.
+      // `leave` has removed this device at the edge, which usually ends the login too. That request
+      // may not have arrived, so we also end the login explicitly.
       await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
 
       // Make sure that the login has really ended.
@@ -210,9 +216,9 @@ export class LoginSession implements Login, TokenProvider {
       })
     }
 
-    // A login is identified by its time, so it cannot be ended if the handler names a new time in
-    // each answer. If the time has changed, we ask again: one change can be a new login in another
-    // tab, but a second one cannot.
+    // A login is identified by the time at which it began. A handler that wrongly names a new time
+    // in each answer makes it impossible to end one. A single change of the time may just be a new
+    // login in another tab, so we ask once more, and blame the handler only if it changes again.
     const latest = grant.loggedInAtMs === knownLoggedInAtMs ? grant : await this.#currentGrant()
     if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
@@ -229,7 +235,8 @@ export class LoginSession implements Login, TokenProvider {
   async signOutEverywhere(): Promise<void> {
     await this.requireRevocable('signing out everywhere')
 
-    // A login that has already ended cannot end the others, so its 401 must not count as success.
+    // If this login has already ended, the handler answers 401 and ends no other login. So only
+    // `done` counts as success.
     const request = { action: 'sign-out-everywhere', userId: this.userId } as const
     const answer = await callLoginHandler(this.#auth, request)
     if (answer !== 'done') {

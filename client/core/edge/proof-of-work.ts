@@ -1,6 +1,9 @@
-// Computes a proof of work without blocking the page. It uses a Web Worker if it can. Where none is
-// available, as in Node or under a strict content security policy, it works in slices of a few
-// milliseconds.
+// Computes the proof of work that an edge can demand before it admits a client. The work consists
+// of several puzzles, each of which is a search for a nonce that gives a suitable SHA-256 hash.
+//
+// The search must not block the page, so it runs in a Web Worker if possible. Where none is
+// available, as in Node or under a strict content security policy, it runs on this thread in slices
+// of a few milliseconds.
 
 import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import {

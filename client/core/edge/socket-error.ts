@@ -34,8 +34,9 @@ export function foreignIdentityError(): WaypostError {
 }
 
 /**
- * `reason` comes from the socket's machine, and `cause` is the last error that was recorded for the
- * socket. That error is returned as it is if it says more than the reason does.
+ * Returns the error for a socket that has ended, or that a caller has waited for too long. `reason`
+ * comes from the socket's state machine, and `cause` is the last error that was recorded for the
+ * socket. If that error is more specific than the reason, it is returned as it is.
  */
 export function toRoomError(
   reason: EndReason,
@@ -57,8 +58,8 @@ export function toRoomError(
     return recorded
   }
 
-  // The cause is unknown, or it is a refusal. If there are several edges, a refusal by one of them
-  // is not final, so it is reported as `edge-unreachable` too.
+  // At this point the cause is unknown, or is a refusal. A client with several edges keeps trying
+  // after one of them has refused it, so such a refusal is reported as `edge-unreachable` too.
   if (reason === 'unreachable') {
     const problem = `could not connect to ${edge}`
     return recorded === undefined
@@ -69,8 +70,8 @@ export function toRoomError(
         })
   }
 
-  // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
-  // which of these happened.
+  // The edge has refused this peer, has not issued its admission credential (the *pass*), or is
+  // incompatible. The recorded error says which of these happened.
   const isRefusal = ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason)
   if (isRefusal && recorded !== undefined && !isTemporary) {
     return recorded

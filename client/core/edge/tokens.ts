@@ -1,14 +1,15 @@
-// Gets tokens from the application's `token()`, and caches the latest token for each room and each
-// document.
+// Gets tokens from the application's `token()` callback, and caches the latest token for each room
+// and each document. A *token* tells the edge who the user is and what the user may do. It is sent
+// as a suffix of the *pass*, which is the edge's own credential for this client.
 //
 // If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`,
 // so callers retry with their own backoff. A refusal (status 401 or 403, or a `not-allowed` error)
 // rejects with `not-allowed`, and closes the socket that needed the token.
 //
-// Mail, the list of documents, TURN and most hidden rooms of features all share one token that is
-// not tied to a room, and some of them retry automatically. So a refusal of that token is
-// remembered, and the application's server is not called again until the user may have signed in
-// (see `forgetRefusal`).
+// Mail, the list of documents, TURN and most of the rooms that features open for themselves share
+// one token that is not tied to a room. Some of them retry automatically, and would keep calling
+// the application's server after a refusal. So we remember a refusal of that token, and do not call
+// again until the user may have signed in (see `forgetRefusal`).
 //
 // Status 401 concerns the user's login rather than one room, so it also appears in
 // `status().error`. The client stays open, because the user may sign in again, and may have unsent
@@ -44,8 +45,8 @@ export interface TokenProvider {
   /** Resolves to the latest token, and requests one only if there is none. */
   cached(room?: string): Promise<string>
   /**
-   * Resolves to a new token. `socket` is set if a socket is about to connect, whose first attempt
-   * may share a recent token.
+   * Resolves to a new token. A socket that is about to connect passes itself as `socket`. For that
+   * socket's first attempt, the provider may return a recent token instead of a new one.
    */
   fresh(room?: string, socket?: object): Promise<string>
   /** Returns the reason why no token can be obtained at the moment, if there is one. */
@@ -212,7 +213,8 @@ async function readToken(response: Response): Promise<string> {
 }
 
 function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
-  // Without a network, `token()` is merely the first request that fails.
+  // If the device has no network, the application's server is not to blame, so we report that the
+  // device is offline.
   if (globalThis.navigator?.onLine === false) {
     return new WaypostError('edge-unreachable', 'this device is offline', options)
   }

@@ -1,5 +1,6 @@
-// One socket in an HTTP tunnel. It receives its events from the tunnel's stream, and sends its own
-// as POST requests. Only one of those is in flight at a time, so the events arrive in order.
+// A stand-in for a WebSocket on networks that block them. It receives its events from an HTTP
+// *tunnel*, a long streaming response that several sockets share (tunnel.ts), and sends its own
+// events as POST requests. Only one request is in flight at a time, so the events arrive in order.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import {

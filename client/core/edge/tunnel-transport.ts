@@ -1,7 +1,8 @@
-// Carries a client's sockets over HTTP for as long as its network blocks WebSockets.
+// Carries a client's sockets over HTTP for as long as its network blocks WebSockets. diagnosis.ts
+// creates this transport when it detects that, and `EdgeSocket` then opens its sockets through it.
 //
-// The sockets share a tunnel, because a browser has only six HTTP/1.1 connections to a host, and
-// each tunnel occupies one. A tunnel is one long streaming response (tunnel.ts). Meanwhile, we keep
+// A *tunnel* is one long streaming response (tunnel.ts). Sockets share a tunnel, because a browser
+// has only six HTTP/1.1 connections to a host, and each tunnel occupies one. Meanwhile, we keep
 // *probing*: we open a test WebSocket, and switch back once it gets through. See
 // docs/decisions/0008-transports.md.
 
@@ -16,7 +17,10 @@ import { TunnelSocket } from './tunnel-socket.ts'
 /** The backoff between probes. It starts low, because the cause may be just a short fault. */
 const PROBE_BASE_MS = 1_000
 const PROBE_MAX_MS = 60_000
-/** With more tunnels than this, the sockets of a mostly empty one move to the newest. */
+/**
+ * If this many tunnels are open when we need another, we first close the one with the fewest
+ * sockets, provided that it is less than half full.
+ */
 const TUNNELS_MAX = 2
 
 export interface WebSocketWatch {
@@ -91,7 +95,8 @@ export class TunnelTransport {
     this.#tunnels.add(tunnel)
     this.#newest = tunnel
 
-    // The previous tunnel may have broken because the device has moved to another network.
+    // Probe at once. The previous tunnel may have broken because the device has moved to another
+    // network, in which WebSockets work.
     void this.#probe()
     return tunnel
   }

@@ -1,5 +1,7 @@
-// One HTTP tunnel: a long streaming response that carries the incoming events of several sockets.
-// The request for the stream opens the first socket, and the tunnel ends with its last one.
+// One HTTP tunnel, which stands in for WebSockets on a network that blocks them. It is a long
+// streaming response that carries the incoming events of several sockets. The request for the
+// stream opens the first socket, and the tunnel ends with its last one. tunnel-transport.ts assigns
+// the sockets to tunnels.
 //
 // Everything that the client sends, including the opening of further sockets, is a separate POST
 // request. An event with a `key` says that a socket has opened, and one with a `code` that it has
@@ -51,7 +53,10 @@ export class Tunnel {
   readonly #stopWatchingPage = watchPageHide(() => this.#sayGoodbye())
   /** The numbers of the sockets that the edge has opened, and has not reported as closed. */
   readonly #openAtEdge = new Set<number>()
-  /** The edge adds sockets to a tunnel only for a while, and our request must arrive in time. */
+  /**
+   * When we stop adding sockets. The edge accepts new ones only for `TUNNEL_ADMITS_MS` after the
+   * tunnel has started, and even a slow request must arrive before then.
+   */
   readonly #acceptsUntilMs = nowMs() + TUNNEL_ADMITS_MS - POST_TIMEOUT_MS
   /** Authorizes our POST requests. The edge sends it when the first socket has opened. */
   #key = ''
@@ -157,8 +162,9 @@ export class Tunnel {
   }
 
   /**
-   * A long message for one socket holds up the pongs of all others. An empty text tells their
-   * owners that the connection is still alive.
+   * Tells all sockets that the connection is alive, by giving each an empty text message. While a
+   * long message for one socket is arriving, the others' pongs queue behind it, and their owners
+   * would otherwise time out.
    */
   #reportProgress(): void {
     for (const number of this.#openAtEdge) {
@@ -166,7 +172,10 @@ export class Tunnel {
     }
   }
 
-  /** Without this check, sockets that time out would reconnect through the same dead stream. */
+  /**
+   * Ends the tunnel if the stream has stopped delivering data. Otherwise, sockets that time out
+   * would reconnect through the same dead stream.
+   */
   #checkSilence(): void {
     this.#silentChecks += 1
     if (this.#silentChecks >= SILENT_CHECKS_MAX) {
@@ -175,7 +184,8 @@ export class Tunnel {
   }
 
   /**
-   * A request without a response may have arrived, so we end the tunnel instead of repeating it.
+   * Sends a request for one socket. If it gets no response, we cannot know whether it has arrived.
+   * Repeating it could deliver its events twice, so we end the tunnel instead.
    */
   async #post(route: 'events' | 'sockets', number: number, body: string): Promise<void> {
     const ended = this.#ended.signal
@@ -188,7 +198,8 @@ export class Tunnel {
         }
 
         if (response.status !== 429) {
-          // This response may overtake the event that says why the last socket has closed.
+          // The request has failed, so the tunnel must end. We wait a moment first, because the
+          // stream may still deliver the event that says why the last socket has closed.
           await sleep(RETRY_MS, ended)
           return this.#end()
         }
@@ -208,8 +219,9 @@ export class Tunnel {
   }
 
   /**
-   * A closing page cannot wait for the requests in flight, so it sends one that outlives the page.
-   * That covers all sockets, because the edge finds the stream broken once it has closed the first.
+   * Tells the edge that the page is closing. The page cannot wait for its requests, so this one
+   * uses `keepalive` to outlive it. It closes all sockets at once, because the edge finds the
+   * stream broken as soon as it has closed the first.
    */
   #sayGoodbye(): void {
     if (this.#openAtEdge.size > 0) {

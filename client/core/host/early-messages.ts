@@ -1,5 +1,7 @@
-// Holds messages from endpoints that the application cannot see yet. A sender may learn that we are
-// in the same room before we learn it.
+// Holds messages from peers that the application cannot see yet. A sender may learn that we are in
+// the same room before we learn it, and its link may already exist because a feature uses it. The
+// feature registry releases such messages when the sender appears in one of the application's
+// rooms. If that takes too long, they are rejected.
 
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'

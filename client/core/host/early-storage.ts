@@ -1,5 +1,6 @@
-// Opens a feature's storage in a browser while `connect()` is still under way. This needs only
-// AES-GCM and HMAC, so it waits neither for the core nor for the post-quantum cryptography.
+// Opens a feature's storage in a browser while `connect()` is still under way, so that the feature
+// can show stored data sooner. Decrypting the storage needs only AES-GCM and HMAC, so this waits
+// neither for the rest of the client to download nor for the post-quantum cryptography.
 //
 // It handles only the plain case of a returning user. Whenever `connect()` would have to create,
 // derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
@@ -98,7 +99,10 @@ export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unkn
   }
 }
 
-/** Does not wait for the promise: a race goes to the first entry that has already settled. */
+/**
+ * Resolves to true if the promise has already settled, without waiting for it. `Promise.race` picks
+ * the first entry that is settled, so `false` wins only while the promise is pending.
+ */
 function hasSettled(promise: Promise<object>): Promise<boolean> {
   return Promise.race([promise, false]).then(Boolean, () => true)
 }
@@ -181,7 +185,10 @@ async function unlock(
   }
 }
 
-/** Only a passphrase would need the suite's cipher, which the browser may have to download. */
+/**
+ * Returns the algorithms that open the storage, without loading the full suite. The suite's cipher
+ * may need a download, so it loads only on use. Only a passphrase would use it.
+ */
 function storageCryptography(): StorageCrypto {
   const subtle = subtleFor('identities')
   const suite: StorageCrypto['suite'] = {

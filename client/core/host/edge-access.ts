@@ -84,8 +84,9 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
         isAnswered = response.status < 500
         return response
       } finally {
-        // A feature that addresses particular edges relies on `working`, so we must report this
-        // edge's failure to failover.
+        // Failover learns of failures from sockets, but a feature may use a particular edge over
+        // HTTP alone. We report a failed request like a failed socket, so that failover's list of
+        // working edges stays accurate.
         const hasEdgeFailed = !isAnswered && !init?.signal?.aborted
         if (pinned && hasEdgeFailed) {
           edges.socketEvent(pinned, 'refused')

@@ -66,7 +66,8 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
 
   edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
 
-  // Failover may not start until a socket fails, but `status()` should list the edges already.
+  // Failover may not start until a socket fails, but `status()` should already list the recommended
+  // edges. So we build that list here.
   const current = {
     url: edges.current.url.href,
     state: 'healthy',
@@ -80,8 +81,8 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   edges.statusBeforeFailover = others.length === 0 ? undefined : [current, ...others]
   edges.failover?.learn(urls)
 
-  // On a cold start during an outage, the first socket can fail before the stored recommendations
-  // have been read.
+  // If the page has started during an outage, its first socket may have failed before the feature
+  // had read its stored recommendations. Failover then found no other edge, so we start it again.
   if (others.length > 0) {
     void edges.retryFailover()
   }

@@ -1,5 +1,7 @@
-// Connects features to one client: creates the `FeatureHost` of each, and routes messages by
-// feature name.
+// Connects features to one client. The registry creates the `FeatureHost` through which each
+// feature uses the client. In the other direction, the client calls the registry when a link
+// changes, a feature's message arrives or the client closes, and the registry passes that on to the
+// features.
 //
 // An *endpoint* is one running client of a peer. Its link is *visible* if the application shares a
 // room with it. An *impostor* is a member whose key does not belong to the user that the edge has
@@ -106,7 +108,10 @@ class FeatureRegistry implements ClientFeatures {
   readonly #earlyMessages: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, RegisteredFeature>()
-  /** For the access of each impostor, the access that the edge has stated. */
+  /**
+   * Maps each access that `checkUser` has assigned to a member to the access that the edge had
+   * stated, so that the original can be restored.
+   */
   readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
   /** The links that we have reported to the features as connected. */
   readonly #connected = new Set<PeerLink>()
@@ -227,8 +232,9 @@ class FeatureRegistry implements ClientFeatures {
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
 
-    // We do not know the rights of an endpoint that never shared a room with us. On a closed edge,
-    // such an endpoint is allowed only if it is visible to the application.
+    // We know no rights for an endpoint that has never shared a room with us. If the edge does not
+    // restrict access, that does not matter. If it does, we allow such an endpoint only if it is
+    // visible to the application.
     const isAllowedWithoutRights = link?.isVisible || !links.hasSeenRights
     const isAllowed = access ? !lacks({ access }, DENIED[right]) : isAllowedWithoutRights
     if (!isAllowed) {
@@ -361,7 +367,8 @@ class FeatureRegistry implements ClientFeatures {
     this.#statedAccess.set(member.access, stated)
     room.machine.roster.access.set(connectionId, member.access)
 
-    // The room may be in the middle of announcing its members.
+    // Update which members the application sees. We defer that, because the room may be in the
+    // middle of announcing its members.
     queueMicrotask(() => this.#client.views.get(room.name)?.refilter())
   }
 

@@ -71,7 +71,10 @@ export interface Connectivity {
   readonly usesEdgeTurn: boolean
 }
 
-/** The rooms in which being a member does not make a link count as used. */
+/**
+ * The rooms whose members' links do not count as used (see `LinkView.isUsed`), so that a feature
+ * may close them. meeting.ts adds rooms to this set.
+ */
 export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
 export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl => {

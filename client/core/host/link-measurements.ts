@@ -1,4 +1,5 @@
-// Measures a client's links, and lists them by room, for features and for the reports.
+// Measures the reliability and bandwidth of a client's links, and lists the links by room. Features
+// use these measurements, and so does the code that reports metrics to the edge.
 
 import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
@@ -30,8 +31,8 @@ export interface RoomLink extends LinkQuality {
 }
 
 /**
- * The errors that count against a link's reliability. One with a `cause` is a rejection by the
- * peer, which the link did deliver.
+ * The error codes that count against a link's reliability. They do not count if the error has a
+ * `cause`, which means that the link delivered the message and the peer rejected it.
  */
 const LINK_FAILURES = ['timeout', 'peer-unreachable']
 

@@ -1,5 +1,9 @@
 // Lets a feature join a room and meet other peers there, without the application seeing them. A
 // meeting has neither a room key nor presence, because both belong to the application's view.
+//
+// A plain meeting gives every member a link. With a `MemberSelection`, we intercept the events of
+// the room's socket (see `#createSelectingListener`), so that a member gets a link only if the
+// feature connects to it, or accepts its request.
 
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -200,7 +204,8 @@ export class Meeting {
   #ensureLink(member: KnownMember): PeerLink | undefined {
     const { links } = this.#client
 
-    // Passing on the member's arrival creates the link, also if an earlier link has ended.
+    // The room creates a link when it is told that a member has arrived. We have withheld that
+    // event so far, or the member's earlier link has ended, so we pass it on now.
     if (!this.#linked.has(member) || links.to(member) === undefined) {
       this.#linked.add(member)
       this.#roomListener?.arrived(member)

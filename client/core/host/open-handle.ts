@@ -82,6 +82,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
   let entry: OpenThing | undefined
+  // `ended` aborts if this call times out or is cancelled, or if the client or the parent closes.
   const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
     const key = await pendingKey
 
@@ -127,8 +128,8 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       const hasResourceEnded = resource.released !== undefined
       await handle.close()
 
-      // The first caller may have failed for a reason of its own, such as a used invitation, so we
-      // try again with our arguments.
+      // We have shared an earlier caller's `create`, and it has failed. The reason may be specific
+      // to that caller, such as a used invitation, so we try again with our own arguments.
       if (existing !== undefined && hasResourceEnded) {
         return open(ended)
       }

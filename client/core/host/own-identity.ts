@@ -1,4 +1,6 @@
-// Gives a feature an identity without the secrets and signatures that are reserved for the core.
+// Builds `host.self`, the view of the client's identity that a feature gets. It leaves out the
+// core's secrets, and its key refuses to sign in the core's signature contexts, so that a feature
+// cannot sign a handshake or a request for admission to the edge.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'

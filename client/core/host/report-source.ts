@@ -1,5 +1,6 @@
-// What the reports to the edge need to know about a client. Every client sends them, so they use
-// this instead of a `FeatureHost`, whose code a page without features does not download.
+// Clients report metrics about their links to the edge. This file gives the code that sends those
+// reports access to the client. It is separate from `FeatureHost`, because every client sends
+// reports, and a page without features should not have to download the code of that host.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'

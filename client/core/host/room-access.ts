@@ -1,4 +1,5 @@
-// A feature's view of one of the application's rooms.
+// Gives a feature access to one of the rooms that the application has joined. The feature can list
+// its members, hide some of them from the application, and emit events on the room.
 
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'

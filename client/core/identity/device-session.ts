@@ -1,11 +1,12 @@
-// Starts a session that this device can recognize later. Each client has a random session, whose
-// text form is its connection id. Other peers see that id in a room, so they can use it to name one
-// particular device of an identity without asking us first. The feature `agreement` assigns votes
-// to devices in this way.
+// Starts a client's session in such a way that this device can later recognize the session as its
+// own. Each client has a random session id, whose text form is its *connection id*. Other peers see
+// that id in a room, so they can use it to name one particular device of an identity without asking
+// us first. The feature `agreement` assigns votes to devices in this way.
 //
 // The first bit of a connection id is 0 on the device that generated the identity, and 1 on all
-// others. The original device therefore needs to store nothing, while the others store the ids that
-// they have used recently. An id that turns out to name the device somewhere is kept for good.
+// others. The original device can therefore recognize its ids without storing anything. The other
+// devices store the ids that they have used recently, and keep an id permanently once
+// `isOwnConnection` has been asked about it.
 
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -15,7 +16,10 @@ import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
 import { type Identity, withSession } from './identity.ts'
 import type { Storage } from './storage.ts'
 
-/** How many page loads a device has in which to open an agreement that has given it a vote. */
+/**
+ * How many recent connection ids a device stores. Each page load uses one, so a device that has
+ * been given a vote must open that agreement within this many page loads.
+ */
 export const RECENT_CONNECTIONS_MAX = 500
 
 const COUNT_KEY = 'connections/count'
@@ -55,7 +59,10 @@ export async function withDeviceSession(
   return { ...identity, isOwnConnection }
 }
 
-/** Tabs that start together may get the same number, which is harmless because their ids differ. */
+/**
+ * Stores a connection id under the next sequence number, and deletes the oldest. Tabs that start
+ * together may get the same number, which is harmless because the key also contains the id.
+ */
 async function storeConnection(storage: Storage, id: string): Promise<void> {
   const storedCount = await storage.get(COUNT_KEY)
   const count = storedCount === undefined ? 0 : t.decode(t.u32, storedCount)

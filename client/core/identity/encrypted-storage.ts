@@ -1,5 +1,6 @@
-// The storage of a persistent identity. Entries are encrypted, and then written to a database on
-// the device.
+// Implements the `Storage` of a persistent identity. It encrypts the keys and values of entries,
+// and writes them as rows to a `Database`. indexeddb.ts and sqlite.ts implement that interface, and
+// `Device`, which opens and deletes databases.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -141,6 +142,7 @@ export async function encryptedStorage(
     })
   }
 
+  // A write has two steps. `prepare` encrypts, and `work` then waits for its turn in the queue.
   const write = async <Input, Result>(
     prepare: () => Promise<Input>,
     work: (input: Input) => Promise<Result>,
@@ -150,7 +152,8 @@ export async function encryptedStorage(
     // Encryption starts at once, and overlaps with the earlier commits.
     const preparing = prepare()
     const writing = commits.run(async () => work(await preparing))
-    // Awaiting both keeps a failed encryption from being an unhandled rejection while it is queued.
+    // The encryption may fail while `writing` is still queued and nothing awaits it. Awaiting both
+    // promises keeps that from being an unhandled rejection.
     await Promise.all([preparing, writing])
 
     return writing

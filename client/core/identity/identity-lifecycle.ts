@@ -1,11 +1,14 @@
 // What happens to a persistent identity after it has been created: its key may be replaced, and the
-// user may sign out.
+// user may sign out. This file defines how the storage is divided between keys, tells other tabs
+// about both events, and waits for unsent work before a sign-out.
 //
-// A replacement keeps the identity's name and database, and exchanges only the root seed. The
-// former roots stay in the storage, so that this device can still hand over a document that only it
-// knows. Most stored data belongs to one key, such as passes and mail sessions. After a replacement
-// it lives in a folder of the new key, so a tab that is still closing cannot mix the old key's data
-// into it.
+// A replacement keeps the identity's name and database, and exchanges only the *root*, the seed of
+// its keys. The former roots stay in the storage, so that this device can still move a document
+// that only it knows to the new key.
+//
+// Most stored data, such as mail sessions, is valid for only one key. The first key stores it at
+// the top level, and each later key in a folder of its own. A tab that is still closing with the
+// old key therefore cannot overwrite the data of the new one.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
@@ -26,8 +29,9 @@ export const ATTEMPTED = 'identity/attempted/'
 export const OUTDATED = 'identity/outdated/'
 
 /**
- * Marks the identity's first key, whose data is not in a folder. A wrong secret may displace that
- * key for a while.
+ * Marks the identity's first key, whose data is not in a folder. If `secret()` gives a wrong
+ * answer, another key replaces it for a while. The mark lets it find its data again when it
+ * returns.
  */
 export const FIRST = 'identity/first/'
 
@@ -58,7 +62,7 @@ export async function leftoverDeletions(storage: Storage, id: string): Promise<C
 
 // ---- telling other tabs -------------------------------------------------------------------------
 
-/** Is announced in place of an id if the identity has been deleted. */
+/** The message that `announce` sends in place of an id if the identity has been deleted. */
 const DELETED = ''
 
 const openIdentityChannel = (device: Device, name: string) =>
@@ -142,7 +146,9 @@ export async function waitUntilSent(
   const storageOf = (feature: string) =>
     storageBelow(storage, `${feature}/${client.parts.network}/`)
 
-  // Another page of the site may have left mail, and without its code we cannot tell what was sent.
+  // If this page has the mail feature, it describes the unsent mail. Otherwise, another page of the
+  // site may have left some. We cannot tell which of those messages were sent, so we count every
+  // stored one as unconfirmed.
   const describeMail = async () => {
     if (hooks?.describeUnsent !== undefined) {
       return hooks.describeUnsent(storageOf)

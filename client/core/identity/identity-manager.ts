@@ -51,7 +51,8 @@ export async function openPersistentIdentity(
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
-  // `replace` connects a second client with an identity that is open already.
+  // During a replacement, a second client connects with the new identity before it is stored.
+  // `chosen` is then that open identity rather than a name.
   if (successors.has(chosen as object)) {
     return chosen as unknown as OpenIdentity
   }
@@ -70,8 +71,9 @@ export async function openPersistentIdentity(
     const release = async (error?: WaypostError) => {
       stop()
 
-      // Make the next `connect()` call `secret()` again. If the mark cannot be written, the edge
-      // refuses that client too, which then tries again.
+      // If the edge has refused this key, we mark it as outdated, so that the next `connect()`
+      // calls `secret()` again. A failed write is harmless: the edge then refuses the next client
+      // too, which writes the mark again.
       const isKeyRefused =
         error?.reason === 'identity-replaced' || error?.code === 'identity-conflict'
       if (isKeyRefused) {
@@ -129,7 +131,8 @@ async function unlockOrCreate(
     }
 
     const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
-    // If an identity is stored at this point, its key is outdated.
+    // If `unlocked` is set here, the stored identity has an outdated key, which we replace.
+    // Otherwise this is a new identity.
     if (unlocked && root) {
       await exchangeRoot(location, database, unlocked, root)
     } else {
@@ -167,8 +170,9 @@ export async function markOutdated(options: {
 }
 
 /**
- * Deletes the identity before the client closes, because an application may leave the page as soon
- * as it has closed.
+ * Signs out: waits for unsent work, removes this device at the edge, deletes the identity, and
+ * closes the client. Closing comes last, because an application may leave the page as soon as the
+ * client has closed.
  */
 async function signOut(
   location: IdentityLocation,
@@ -188,13 +192,15 @@ async function signOut(
   }
 
   const leave = async () => {
-    // The other tabs must close first. Otherwise the edge would close them as a removed device.
+    // We close the other tabs before the edge removes this device. Otherwise the edge would close
+    // them first, with `device-removed` instead of `signed-out`.
     opened.stop()
     announce(device, name)
     await attemptAtEdge(client.features?.extensions.leave?.())
   }
 
-  // With a login, `leave` runs as a step of ending it, while the client still gets tokens.
+  // If the client has a login (the option `auth`), the login runs `leave` just before it ends,
+  // because the request to the edge still needs a token.
   await (client.parts.login?.signOut(leave) ?? leave())
 
   try {
@@ -243,7 +249,8 @@ async function forget(directory: string | undefined, name: string): Promise<void
     throw notFoundError(device, name)
   }
 
-  // Clients that were not told first would take the deletion for an eviction.
+  // We announce the deletion beforehand, because other clients would otherwise mistake it for an
+  // eviction. The second announcement reaches any that have opened in between.
   announce(device, name)
   await device.erase(name)
   announce(device, name)

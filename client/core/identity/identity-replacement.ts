@@ -33,15 +33,19 @@ import {
 /** The tab that holds this lock may call `secret()`, and change the identity's root. */
 export const SECRET_LOCK = 'secret'
 
-/** The identities that `replace` has opened, but not stored yet. */
+/**
+ * The new identities that `replace` has opened, but not stored yet. `connect()` accepts these
+ * objects as its `identity`, and uses them as they are.
+ */
 export const successors = new WeakSet<object>()
 
 /**
  * Makes `root` the identity's root seed, and keeps the old one as a former root.
  *
- * The old root is stored before it is overwritten, so a crash between the two steps loses nothing.
- * The data of other keys is deleted only if an edge has accepted the new one, because `secret()`
- * may have given a wrong answer.
+ * The old root is saved as a former root before it is overwritten, so a crash between the two steps
+ * loses nothing. The data of other keys is deleted only with `isAccepted`, which means that an edge
+ * has accepted the new key. Without that, `secret()` may have given a wrong answer, and the old key
+ * may return.
  */
 export async function exchangeRoot(
   location: IdentityLocation,
@@ -53,13 +57,14 @@ export async function exchangeRoot(
   const peer = await identityFromRoot(location.cryptography.suite, root)
   const id = peerIdText(peer.id)
   if (id === old.id) {
-    // The secret gives the same key as before, so only the mark has to go.
+    // The secret gives the same key as before, so we only remove the mark that calls it outdated.
     return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
   }
 
   const changes = new Map(isAccepted ? await leftoverDeletions(old.storage, id) : [])
 
-  // The data of the very first key is not in a folder. Mark that key, in case it returns.
+  // The identity's first key stores its data at the top level, and later keys in folders. If we are
+  // replacing the first key, we mark it, so that it finds its data if it returns.
   const formerRoots = await old.storage.list(FORMER)
   if (formerRoots.length === 0) {
     changes.set(FIRST + old.id, NO_BYTES)
@@ -81,7 +86,11 @@ export async function exchangeRoot(
   announce(location.device, location.name, id)
 }
 
-/** Implements `IdentityLifecycle.replace`. */
+/**
+ * Replaces the identity whose id is `id` with the one that `secret` yields. `handOver` moves the
+ * user's documents to the new identity, and only then is the stored root exchanged. This implements
+ * `IdentityLifecycle.replace`.
+ */
 export function replace<Result>(
   location: IdentityLocation,
   id: PeerId,
@@ -111,7 +120,8 @@ export function replace<Result>(
     const secrets = { ...old.secrets, root, isOriginal: false }
     const peer = await identityFromRoot(location.cryptography.suite, root)
 
-    // An interrupted attempt may have moved documents to the identity of yet another secret.
+    // Another device may have begun a replacement with yet another secret, and moved documents to
+    // that identity. We store its root too, so that the new identity can reach those documents.
     for (const abandonedSecret of abandoned) {
       await storeAttempt(location, storage, abandonedSecret)
     }

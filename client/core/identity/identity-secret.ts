@@ -1,5 +1,5 @@
-// Calls the application's `secret()`, checks its answer, and derives an identity's root seed from
-// it.
+// Calls the application's `secret()`, checks its answer, and derives an identity's *root* from it,
+// which is the seed of all its keys. Devices that get the same secret thus share one identity.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -16,8 +16,9 @@ import type { IdentitySecret } from '../api.ts'
 const RETRY_MS = 1_000
 
 /**
- * There is no timeout, because `secret()` may be waiting for the user. Errors never quote the
- * answer, which may be a real secret.
+ * Resolves to the root for the secret that `source` returns. There is no timeout, because
+ * `secret()` may be waiting for the user. Errors never quote the answer, which may be a real
+ * secret.
  */
 export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promise<Uint8Array> {
   const answer = await callSecret(source)
@@ -78,8 +79,9 @@ async function callSecret(source: IdentitySecret): Promise<unknown> {
 
     const why = (cause as Error | undefined)?.message ?? cause
 
-    // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt
-    // that the user has cancelled is not.
+    // We suggest a retry if a request has failed, which `fetch` reports as a TypeError or with an
+    // error status. We suggest none for other failures, such as a passkey prompt that the user has
+    // cancelled.
     const isTemporary = cause instanceof TypeError || answer instanceof Response
     const options = isTemporary ? { cause, retryAfterMs: RETRY_MS } : { cause }
     throw identityError('secret-failed', `secret() failed: ${why}`, options)

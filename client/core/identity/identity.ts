@@ -49,8 +49,9 @@ function loadSuite(): Promise<Suite> {
     return loadCode(() => chooseSuite({ subtle, random })) // An old browser downloads more.
   }
 
-  // Scripts tend to arrive in the order of their requests. We decide before any `await`, so that
-  // the fallback, which a join needs, is requested before the core.
+  // We check for native support synchronously. If the JavaScript fallback is needed, its download
+  // then starts before that of the rest of the client. Scripts tend to arrive in the order of their
+  // requests, and the first join has to wait for the fallback.
   return mayBeNative(subtle, supports)
     ? nativeSuite(subtle, random, supports).catch(loadFallback)
     : loadFallback()

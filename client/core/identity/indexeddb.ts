@@ -4,9 +4,9 @@
 // (https://github.com/dexie/Dexie.js/issues/2008). We then open it again and repeat the
 // transaction, which is safe because each one only sets or deletes rows.
 //
-// The connection also closes when the site's data is evicted or cleared. Another tab may have
-// created a new database by the time we look, with other keys. To tell the two apart, each database
-// has an empty store with a random name.
+// The connection also closes when the site's data is evicted or cleared. By the time we reopen it,
+// another tab may have created a new database of the same name, with other keys. To recognize that,
+// each database has an empty object store with a random name, which we compare after reopening.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
@@ -30,12 +30,18 @@ const STORE = 'rows'
 /** The errors with which browsers report a closed or broken connection. */
 const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
 
-/** Chromium refuses to open a database while it is deleting the site's data (December 2026). */
+/**
+ * We retry a failed reopening, because Chromium refuses to open a database while it is deleting the
+ * site's data (December 2026).
+ */
 const REOPEN_RETRIES = 8
 const REOPEN_RETRY_MS = 250
 const NO_RETRIES = 0
 
-/** Signing out also deletes the database. This delay lets its announcement arrive first. */
+/**
+ * How long we wait after losing the connection before we check for an eviction. Signing out in
+ * another tab also deletes the database, and that tab's announcement should reach us first.
+ */
 const EVICTION_CHECK_DELAY_MS = 250
 
 export const browserDevice: Device = {
@@ -176,7 +182,10 @@ class IndexedDb implements Database {
     this.#connection = connection
   }
 
-  /** Reopening reveals an eviction now, rather than at the user's next edit. */
+  /**
+   * Reopens the connection, which reports an eviction if the database is gone. Otherwise the
+   * application would learn of that only at its next read or write.
+   */
   #checkForEviction(): void {
     if (!this.#isClosed) {
       // After any other failure, the next transaction tries again and reports the error.

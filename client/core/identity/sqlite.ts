@@ -177,6 +177,7 @@ class SqliteDatabase implements Database {
     )
   }
 
+  /** Makes this fencing token the only one of its name with which `write` succeeds. */
   async raise({ name, token }: Fence): Promise<void> {
     await this.write(new Map([[FENCE_ROW + name, utf8(token)]]))
   }
@@ -187,7 +188,8 @@ class SqliteDatabase implements Database {
   ): Promise<boolean> {
     const isAccepted = await this.#commit(changes, fence)
 
-    // Writes to a deleted file succeed, but nobody will ever read them.
+    // If our file has been deleted or replaced, writes to it still succeed, but nobody will ever
+    // read them. We detect that by its inode.
     const inode = await attempt('SQLite', () => this.#currentInode())
     if (inode !== this.#inode) {
       throw reportEviction(this)
@@ -249,6 +251,10 @@ class SqliteDatabase implements Database {
     })
   }
 
+  /**
+   * Moves the write-ahead log into the database and truncates it. Returns `busy` if another
+   * connection prevents that.
+   */
   #purgeLog(): 'busy' | undefined {
     this.#purgeAlarm?.cancel()
     this.#purgeAlarm = undefined
@@ -282,7 +288,8 @@ class SqliteDatabase implements Database {
   }
 
   /**
-   * Each lock is an open transaction on a separate file, so it is released when the process exits.
+   * Returns a function that releases the lock, or undefined if someone else holds it. A lock is an
+   * exclusive transaction on a separate file, so it is also released when the process exits.
    */
   #tryLock(name: string): (() => void) | undefined {
     if (this.#inode !== this.#currentInode()) {

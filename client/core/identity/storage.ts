@@ -26,7 +26,9 @@ export interface Storage {
    * `onLost`, and then rejects with `storage-failed`.
    */
   fence(name: string, onLost: () => void): Promise<Storage['commit']>
-  /** Only in Node, where the processes that share an identity have no other way to meet. */
+  /**
+   * Set only in Node, where processes that share an identity can coordinate only through its files.
+   */
   readonly processes?: Processes | undefined
 }
 

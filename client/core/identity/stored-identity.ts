@@ -1,5 +1,9 @@
-// Reads, decrypts and writes the record in which a device stores an identity. The record holds two
-// secrets: the *root*, from which the identity's keys are derived, and the key of its storage.
+// Reads, decrypts and writes the record in which a device stores a persistent identity.
+// identity-manager.ts and the code for backups and replacements build on these functions.
+//
+// The record holds two secrets: the *root*, from which the identity's keys are derived, and the key
+// that encrypts its storage. If the root has been replaced, the *former* roots stay in that
+// storage.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -46,7 +50,10 @@ export interface UnlockedIdentity {
   readonly secrets: Secrets
   /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
   readonly peer: Peer
-  /** The whole storage, including the folders of all keys. */
+  /**
+   * The identity's whole storage. After a replacement, it has a separate folder for each new key
+   * (see `storageOfKey`).
+   */
   readonly storage: Storage & { close(): Promise<void> }
 }
 
@@ -94,7 +101,8 @@ export async function readRoots(storage: Storage, folder: string): Promise<Uint8
 }
 
 /**
- * Returns what a client needs: the current identity with its storage, and the former identities.
+ * Derives what a client needs from the roots: the current identity with its part of the storage,
+ * and the former identities.
  */
 export async function deriveKeys(
   { cryptography: { suite } }: IdentityLocation,
@@ -217,7 +225,8 @@ export async function decryptSecrets(
   const { id, locked, sealed, key } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
   if (typeof secrets === 'string') {
-    // The result names a problem. It may be that a passphrase was given where none is set.
+    // A string names the reason why the secrets could not be opened. If the caller has given a
+    // passphrase although the identity has none, the message says so.
     const isPassphraseNeedless = !locked && secrets === 'wrong-passphrase'
     throw openError(secrets, isPassphraseNeedless ? '; it has none' : '')
   }

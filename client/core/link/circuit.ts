@@ -1,6 +1,7 @@
 // A circuit connects two endpoints through a third peer, without the edge. To the link it looks
-// like a room with two members: it relays encrypted records, and the signals for a direct
-// connection.
+// like a room with two members: it forwards encrypted messages, and the signals that negotiate a
+// direct connection. A feature opens one with `openCircuit` (host/link-control.ts), and carries the
+// bytes to and from the third peer itself.
 //
 // An *endpoint* is one running client of a peer, and the *link* is our encrypted connection to it.
 
@@ -19,9 +20,10 @@ import { type Relay, RelayPath } from './relay-path.ts'
 export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
 
 /**
- * Each lane has at most two full fragments in flight through a peer. The peer queues them until it
- * has bandwidth, so the acknowledgements slow the sender down to the rate of that relay. A whole
- * window would overflow its buffer, and delay everything else for seconds.
+ * Limits the unacknowledged bytes of each of the link's message sequences (lanes) to two full
+ * fragments. The third peer queues what it cannot forward yet, so waiting for acknowledgements
+ * slows us down to its rate. The link's usual window would overflow that peer's buffer, and delay
+ * everything else for seconds.
  */
 const WINDOW_BYTES = 128 * KIB
 
@@ -66,8 +68,8 @@ export class Circuit implements Relay {
     this.#onChange = onChange
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
 
-    // `arrived` marks the link as verified, because it trusts rooms. But only the relay peer
-    // vouches for this endpoint's id, so we restore the earlier state.
+    // `arrived` marks the link as verified, because it trusts a room to state its members' ids. In
+    // a circuit, only the third peer vouches for the id, so we undo that afterwards.
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     const isVisible = false
     this.#link = links.arrived(this, member, isVisible)
@@ -109,10 +111,10 @@ export class Circuit implements Relay {
   /**
    * Closes the circuit. A direct connection that was made through it stays open.
    *
-   * If the endpoint still `isCutOff`, the relay has failed. It may have cut a handshake short, and
-   * left the two ends with different keys. The link would need 7 s to discover that, and the next
-   * relay would be blamed for the delay. So the link starts a new handshake as soon as it has a
-   * path again.
+   * Pass `isCutOff` if the endpoint is still unreachable, which means that the third peer has
+   * failed. It may have interrupted a handshake, and left the two ends with different keys. The
+   * link would need 7 s to discover that, and the next circuit would be blamed for the delay. So we
+   * make the link start a new handshake as soon as it has a path again.
    */
   close(isCutOff = false): void {
     if (isCutOff && !this.#link.isDirectAlive) {

@@ -72,9 +72,9 @@ export class Deliveries {
   /**
    * Counts the outcome of a message, and settles its promise.
    *
-   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as
-   * presence and the greetings of features. It no longer needs them, so once it `hasLeft`, only the
-   * application's messages count as failed.
+   * When a peer closes its page, some of the client's internal messages to it, such as presence and
+   * the greetings of features, usually remain unacknowledged. The peer no longer needs them, so if
+   * it `hasLeft`, only the application's messages count as failed.
    */
   settle(token: number, outcome: Delivered | DeliveryFailure, hasLeft = false): void {
     const delivery = this.#open.get(token)

@@ -1,4 +1,6 @@
-// How the receiver of a message tells its transport what has become of it.
+// Defines `Handling`, which accompanies each received message. The code that delivers the message
+// to the application reports the outcome through it, and the transport, such as a link or mail, can
+// then acknowledge or reject the message.
 
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 
@@ -12,7 +14,10 @@ export interface Handling {
    * itself. The channel then does not count the message against its buffer limits.
    */
   readonly isStored?: boolean
-  /** The channel has no listener yet. Until it has, `withdraw` takes the message back. */
+  /**
+   * Called if the message has to wait because its channel has no listener yet. While it waits, the
+   * transport can call `withdraw` to take it back.
+   */
   unheard?(withdraw: () => void): void
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void

@@ -12,8 +12,9 @@ import {
 const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
 const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
 /**
- * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket
- * refills, so only full buckets are evicted.
+ * Maximum number of per-peer token buckets. While one bucket refills, the total limit admits fewer
+ * handshakes than this. So a bucket is full again before it is evicted, and evicting it loses
+ * nothing.
  */
 const PEERS_MAX = 256
 

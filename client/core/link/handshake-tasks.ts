@@ -1,5 +1,6 @@
 // Performs the asynchronous cryptography that the key exchange machine requests, and holds the
-// resulting sessions. It makes no decisions itself.
+// resulting sessions. It makes no decisions itself. secure-link.ts passes on the machine's effects
+// (`begin`, `feed`, `end` and `retire`), and gets each result back through `onResult`.
 //
 // A *task* is one side of a handshake, whose messages are M1, M2 and M3, or of a *join*, which
 // extends a session to another path. A *session* is the set of keys from one handshake, and has the
@@ -162,7 +163,8 @@ export class HandshakeTasks {
 
   async #initiate(id: number, path: Path): Promise<Task> {
     const { suite, identity, peer } = this.#options
-    // If our M1 has reached the peer together with our join, we continue that handshake.
+    // If we attached an M1 to our request to join the room, the peer has it already. We then
+    // continue that handshake instead of starting another.
     const hello = path.sentHello
     const binding = path.binding('initiator')
     const initiator = await Initiator.start(suite, { identity, peer, binding, hello })

@@ -1,5 +1,6 @@
-// The parts of a session that its first messages do not need: keys for additional paths, and key
-// updates for long-lived links.
+// Manages the keys that a link needs only after its handshake: keys for additional paths, and key
+// updates for long-lived links. handshake-tasks.ts creates a `LaterKeys` for a session when either
+// is first needed.
 //
 // A *session* is the set of keys from one handshake, and a *path* is one route to the peer. A
 // *join* extends a session to another path without a new handshake. A *record* is an encrypted

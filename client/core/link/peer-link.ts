@@ -1,6 +1,9 @@
-// The link to one remote endpoint. It combines three parts: the link machine (reliable, ordered
-// delivery over whichever path works), the secure link (handshakes and encryption), and the
-// negotiation of a direct connection, which loads on demand.
+// The link to one remote endpoint, which is one running client of a peer. It combines three parts:
+// the link machine (reliable, ordered delivery over whichever path works), the secure link
+// (handshakes and encryption), and the negotiation of a direct connection, which loads on demand.
+//
+// A message goes from `send` to the link machine, whose `transmit` effects pass through the secure
+// link to a path. Incoming bytes take the same route backwards, and end in `#deliver`.
 //
 // A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
 //
@@ -145,7 +148,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#deliveries = new Deliveries(options.counts)
   }
 
-  /** It is created on first use, because most links in a large room never carry anything. */
+  /**
+   * The link's encryption. It is created on first use, because most links in a large room never
+   * carry anything.
+   */
   get secure(): SecureLink {
     if (this.#secure === undefined) {
       this.#secure = this.#options.makeSecure(this.#secureListener())
@@ -252,8 +258,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * All rooms share the link, so each of them must permit its use. Frames are dropped until then,
-   * and the link retransmits them like any others that were lost.
+   * Returns false while a room with a password is waiting for the endpoint to prove that it knows
+   * it. All rooms share the link, so each of them must permit its use. Frames are dropped until
+   * then, and the link retransmits them like any others that were lost.
    */
   #isPermitted(): boolean {
     return [...this.#rooms.keys()].every((room) => room.permitsLink?.(this.connectionId) ?? true)
@@ -277,6 +284,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.#lastAccess = access ?? this.#lastAccess
 
+    // A room reports its members' rights only on a *closed* edge, which restricts access. An *open*
+    // edge admits everyone, so there are no rights to take away.
     const isEdgeOpen = access === undefined
     if (isEdgeOpen || isReservedName(room.name)) {
       return
@@ -350,14 +359,15 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
 
-    // A lower limit applies only to the application's messages. Replies, presence and reports of
-    // missed messages must still get through.
+    // The settings may lower the queue limit, but only for the application's messages. Internal
+    // ones, such as replies, presence and reports of missed messages, must still get through.
     const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
     if (lane !== 'streams' && this.waitingMessages >= queueMax) {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     }
 
-    // A service message needs keys, but is no reason to open a direct connection.
+    // The lane `service` carries the client's internal messages and those of features. They need a
+    // handshake, but are no reason to open a direct connection.
     if (lane !== 'service') {
       this.connect()
     } else if (!this.isReachable) {
@@ -365,6 +375,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     const deadlineMs = nowMs() + timeoutMs
+    // If the application has limited its bandwidth, the gate decides when the message may be sent.
     const gate = this.settings.shaper?.gateOf(this, lane, options)
     const start = (token: number) =>
       this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority })
@@ -500,14 +511,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#listener.pathChanged(this)
 
       case 'unanswered':
-        // Nothing gets through, so the keys may be wrong, and we normally start a new handshake.
-        // But a circuit is replaced instead, which would interrupt that handshake. It renews the
-        // keys when it closes.
+        // Nothing gets through, so the two sides may have different keys, and we normally start a
+        // new handshake. If we depend on a circuit, we tell the circuit instead. It is then
+        // replaced, which would interrupt a handshake, so it starts one itself when it closes.
         return (this.confirmedCircuit ?? this.secure).unanswered()
 
       case 'directSilent':
-        // If we have lost our network, the sockets of our rooms are dead too, although that may not
-        // have been detected yet.
+        // The direct connection has gone silent, perhaps because we have lost our network. The
+        // sockets of our rooms would then be dead too, so we make them check.
         for (const room of this.#rooms.keys()) {
           room.dispatch({ kind: 'suspected' })
         }
@@ -583,8 +594,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * Receives the hello of an endpoint that has just joined a small room. Its offer follows, so we
-   * hold back our own.
+   * Receives the first handshake message of an endpoint that has just joined a small room. That
+   * endpoint is about to offer a direct connection, so we delay our own offer to avoid a collision.
    */
   greeted(room: Relay, hello: Uint8Array): void {
     this.#awaitsOfferUntilMs = nowMs() + OFFER_AWAITED_MS

@@ -1,4 +1,6 @@
-// The path to a peer through a relay: a room at the edge, or a circuit through a third peer.
+// The path to a peer through a relay, which is a room at the edge or a *circuit* through a third
+// peer. A link has one path for each relay that can reach the peer, and encrypts everything that it
+// sends there.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
@@ -16,7 +18,10 @@ import { bothEnds, type Path } from '../base/path.ts'
 export interface Relay {
   readonly name: string
   readonly network: string
-  /** The first handshake message, if all members received it together with our join. */
+  /**
+   * The first message of a handshake, if we attached it to our request to join the room, so that
+   * all members have it already.
+   */
   readonly sentHello: Hello | undefined
   /** Estimates how long handshakes queue in this room. */
   readonly load?: HandshakeLoad

@@ -1,6 +1,9 @@
-// Encrypts the link to one remote endpoint. It runs the key exchange machine, encrypts the link's
-// frames into records, and decrypts the records that arrive on any path. One session serves all
-// paths, and each path has its own keys.
+// Encrypts the link to one remote endpoint, which is one running client of a peer. `PeerLink` adds
+// the paths, passes in the frames to send, and gets the decrypted frames back.
+//
+// The key exchange machine decides when to start a handshake and which path gets keys, and
+// `HandshakeTasks` does the cryptography for it. One session serves all paths, and each path has
+// its own keys.
 //
 //   frame    a plaintext unit of the link, such as a fragment or an acknowledgement
 //   record   one or more frames, encrypted
@@ -64,8 +67,8 @@ export interface SecureLinkListener {
 }
 
 /**
- * A record of datagrams must fit into one packet, because losing any of its packets would lose all
- * of its datagrams.
+ * Maximum size of a record that carries datagrams. It must fit into one packet, because the loss of
+ * any one of its packets would lose all of its datagrams.
  */
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
@@ -281,7 +284,8 @@ export class SecureLink {
       this.#listener.pathUp(via, effect.roundTripMs)
     }
 
-    // The peer opens its side when it has decrypted a record, even an empty one.
+    // The peer starts sending on this path only once it has decrypted a record from us. If it is
+    // our turn to go first, we send an empty one.
     if (effect.sendsFirst) {
       this.#getWriter(state, 'control')?.sendEmpty()
     }
@@ -406,7 +410,9 @@ export class SecureLink {
 
       this.#listener.dropped(opened.reason)
 
-      // A bad record breaks an ordered channel, unless it may stem from the previous session.
+      // A record that cannot be decrypted breaks an ordered channel. The exception is a path that
+      // had an earlier session: until the channel's first valid record, a bad one may just be a
+      // late record of that session.
       const isLeftOver = state.inherited && !state.receivedOn.has(channel)
       if (from.ordered && !isLeftOver) {
         this.#runner.dispatch({ kind: 'broken', path: state.id })
@@ -482,8 +488,9 @@ export class SecureLink {
   }
 
   /**
-   * Holds a record that the relay delivered before the handshake finished. This cannot happen on a
-   * direct connection, which preserves order.
+   * Holds a record for which the path has no keys yet, because it has arrived through a relay while
+   * the handshake is still running. A direct connection preserves order, so such a record is
+   * dropped there.
    */
   #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const isFull =

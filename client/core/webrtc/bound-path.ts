@@ -1,9 +1,10 @@
-// Presents a direct connection to the secure link. Records pass straight through, and the binding
-// machine routes the two messages that give the connection its keys.
+// Presents a direct connection to the *secure link* (link/secure-link.ts), which encrypts
+// everything that we exchange with the peer. negotiation.ts creates one for each connection.
 //
-// Those *binding messages* extend the link's session to this connection, and authenticate the
-// fingerprints of its two *ends*. They travel through a room until the connection has opened. A
-// *record* is an encrypted message of the link.
+// A new connection needs no handshake of its own. The peers exchange two *binding messages*, which
+// derive its keys from the link's existing session, and authenticate the DTLS fingerprints of its
+// two *ends*. These messages travel through a room until the connection has opened, and the binding
+// machine chooses their route. All other bytes pass straight through.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'

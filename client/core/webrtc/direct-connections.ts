@@ -1,5 +1,6 @@
-// The direct connections of one client: their ICE servers, and their limits. Loaded while the first
-// room is being joined.
+// What the direct (WebRTC) connections of one client share: the ICE servers, the measurements of
+// our network, and the limit on their number. link/links.ts loads this while the first room is
+// being joined, and each link calls `negotiate` when it first wants a direct connection.
 //
 // A *link* is the connection to one remote client, over any path. It is *visible* if the
 // application uses it, and *held* if a feature wants it to stay open.
@@ -157,7 +158,8 @@ export class DirectConnections {
   }
 
   /**
-   * The application's connections have a separate limit, so that features cannot crowd them out.
+   * Returns true if there are too many direct connections for this link to get one. The
+   * application's links have a separate limit, so that features cannot crowd them out.
    */
   #isAtLimit({ isVisible }: ConnectableLink): boolean {
     const { links, extensions } = this.#options
@@ -172,9 +174,10 @@ export class DirectConnections {
   }
 
   /**
-   * Returns a link whose direct connection may be closed to make way for this one. Only a member of
-   * the application's rooms can displace another link, and only that of a former member. Links that
-   * are held go last, and those with streams stay.
+   * Returns a link whose direct connection may be closed to make way for this one. We do that only
+   * for a member of the application's rooms, and only at the expense of a peer that has left those
+   * rooms. A link with open streams is never chosen, and one that a feature holds only if there is
+   * no other.
    */
   #findReplaceable(link: ConnectableLink): ConnectableLink | undefined {
     if (!link.isVisible || !link.isRoomMember) {

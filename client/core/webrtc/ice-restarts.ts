@@ -1,4 +1,5 @@
-// Works around two faults that break ICE restarts between Firefox and Chromium.
+// Works around two browser faults that break ICE restarts between Firefox and Chromium.
+// webrtc-path.ts passes session descriptions and candidates through these functions.
 
 type Description = { readonly sdp: string } | null
 
@@ -30,8 +31,8 @@ export function withCurrentRole(offer: string, connection: Negotiated): string {
 }
 
 /**
- * The top byte of an ICE priority ranks the candidate's type. Peer-reflexive candidates have 110
- * (RFC 8445, section 5.1.2.2).
+ * The top byte of an ICE priority ranks the candidate's type. We give host candidates 109, which is
+ * just below the 110 of peer-reflexive candidates (RFC 8445, section 5.1.2.2).
  */
 const HOST_TYPE_PREFERENCE = 109
 const TYPE_UNIT = 2 ** 24

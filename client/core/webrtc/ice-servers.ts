@@ -77,7 +77,10 @@ export class IceServers {
     this.#source = source
   }
 
-  /** The best servers that we have now: the application's, those with TURN, or the edge's STUN. */
+  /**
+   * The best servers that we have now: the application's own, or else the edge's with valid TURN
+   * credentials, or else only the edge's STUN servers.
+   */
   get now(): readonly IceServer[] {
     const { custom, edges } = this.#source
     return custom ?? this.#validCredentials?.servers ?? edges.current.info?.iceServers ?? []

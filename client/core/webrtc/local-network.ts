@@ -1,6 +1,6 @@
-// What we know about this client's network: the type of its NAT, the identifiers (site and ticket)
-// that the edge assigned to it, and the latency of TURN servers. All links of the client share this
-// knowledge.
+// Measures this client's network: the type of its NAT, and the latency of TURN servers. All links
+// of the client share the results. profile-exchange.ts sends them to peers as our *profile*, so
+// that both sides can skip direct connections that would fail.
 //
 // The *site* is a keyed hash of our public address. The *ticket* is signed by the edge, and names
 // our internet provider for the statistics of direct connection attempts.
@@ -234,8 +234,8 @@ export class LocalNetwork {
 
     const edge = this.#edges.current
 
-    // Our address may have changed since the edge described it, unless this is the first
-    // measurement in the first network.
+    // The site and the ticket depend on our public address, which may have changed since the edge
+    // issued them. So we request them again, except for the first measurement in the first network.
     const hasMeasuredBefore = this.nat !== undefined
     const isInfoOutdated = this.#maySkipAttempts && (this.#hasMoved || hasMeasuredBefore)
     const servers = this.#servers.forLinks()

@@ -1,5 +1,6 @@
-// Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages
-// the browser's connections.
+// Establishes a direct connection to one running client of a peer (an *endpoint*). Each link that
+// wants one has a `Negotiation`, which runs the negotiation machine and performs its effects on the
+// current connection.
 //
 // A *signal* is a message that travels through a room. Besides offers, answers and candidates,
 // there are *binding messages*, which give the connection its keys (bound-path.ts), and *profiles*,
@@ -119,7 +120,10 @@ export class Negotiation {
     return this.#path !== undefined
   }
 
-  /** Called when the link has keys, which a binding message from the peer may be waiting for. */
+  /**
+   * Called when the link has got its keys. A binding message that the peer sent before then can now
+   * be processed.
+   */
   secured(): void {
     this.#bound?.dispatch({ kind: 'wake' })
   }
@@ -183,7 +187,8 @@ export class Negotiation {
 
     this.#runner.dispatch(input)
 
-    // An idle path would otherwise not be tested until its next ping.
+    // After these events the connection may no longer work. We make the link test it now, because
+    // an idle connection would otherwise not be tested until its next ping.
     if (input.kind === 'networkChanged' || input.kind === 'iceState') {
       this.health.markActive(nowMs())
       this.#link.wake()
@@ -236,7 +241,8 @@ export class Negotiation {
         return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
 
       case 'failed':
-        // Only these two reasons say something about the network. The machine tries again later.
+        // The machine itself tries again later. We record the failure for the statistics only if
+        // its reason says something about the two networks.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed') {
           this.#profiles.ended(false)
         }

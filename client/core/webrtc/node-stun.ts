@@ -59,7 +59,8 @@ export async function observeNat(
 ): Promise<NatObservation> {
   const resolved = (await Promise.all(urls.map(stunServers))).flat()
 
-  // Two names for one server would make every NAT look like a cone.
+  // Remove duplicates. Two names for one server would see the same public port, which would make a
+  // symmetric NAT look like a cone NAT.
   const byAddress = new Map(resolved.map((server) => [`${server.host}:${server.port}`, server]))
   const servers = [...byAddress.values()]
 

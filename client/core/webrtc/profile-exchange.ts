@@ -1,5 +1,6 @@
 // Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
-// attempt, and which TURN server to use. See protocol/core/webrtc/paths/README.md.
+// attempt, and which TURN server to use. negotiation.ts reports the start and end of each attempt,
+// and passes on the peer's profiles. See protocol/core/webrtc/paths/README.md.
 //
 // A *profile* describes a client's network: the type of its NAT, a hash of its public address (its
 // *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
@@ -148,8 +149,8 @@ export class ProfileExchange {
    * connected before always try again.
    */
   skipIfUnlikely(): boolean {
-    // Either side skips an attempt that cannot work. Only the leading side also goes by the edge's
-    // statistics of attempts that rarely do.
+    // Either side may skip an attempt that cannot work. The leading side also skips those that
+    // rarely work according to the edge's statistics.
     const usesStatistics = this.#listener.leads && !this.#triesUnlikelyAttempts
     const rarelyWorking = usesStatistics ? this.#network.rarelyWorkingKinds : []
     const reason = this.#wasOpen
@@ -217,7 +218,8 @@ export class ProfileExchange {
     const own = this.#network.profile
     const profile = { ...own, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
 
-    // An empty profile is sent only to replace a profile that we sent from an earlier network.
+    // A profile that says nothing is normally not sent. But after a change of network, it has to
+    // replace the outdated one that the peer has from us.
     const isEmpty = own.site === undefined && this.#turnScores === undefined
     if (!isEmpty || this.#hasSent) {
       this.#listener.signal(encodeProfile(profile))

@@ -1,6 +1,6 @@
-// A connection that is created while the first room is being joined, and used for the first peer.
-// By then the browser has started its WebRTC stack, made a certificate and asked STUN for our
-// address.
+// Creates an RTCPeerConnection ahead of time, while the first room is being joined. When the first
+// peer appears, webrtc-path.ts takes it, and so does not have to wait for the browser to start its
+// WebRTC stack, make a certificate and ask STUN for our address.
 
 import { SPARE_CONNECTION_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
@@ -20,14 +20,16 @@ export class SpareConnection {
     const connection = new RTCPeerConnection()
     this.#connection = connection
 
-    // Its candidates would be outdated in another network, and an open connection can keep a page
-    // out of the back/forward cache.
+    // We discard the unused connection when it expires, when the network changes, and on
+    // `pagehide`. Its candidates would be outdated in another network, and an open connection can
+    // keep a page out of the back/forward cache.
     const discard = () => this.take()?.close()
     const expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, discard)
     this.#stopWatching = [expiry.cancel, watchNetwork(discard), watchPageHide(discard)]
     closed?.addEventListener('abort', discard)
 
-    // This shares the request that the client sent while this code was downloading.
+    // The client has already requested the edge's ICE servers while this code was downloading, so
+    // this only waits for that request.
     await servers.requestEdgeInfo()
 
     // Gather candidates ahead of time, but not with TURN, where that would allocate ports before

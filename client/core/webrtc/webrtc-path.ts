@@ -1,6 +1,6 @@
-// A direct path: one RTCPeerConnection with three data channels. The negotiation machine makes all
-// decisions. Calls to the WebRTC API run one after another, and their outcomes go back to the
-// machine as inputs.
+// A direct connection to a peer in a browser: one RTCPeerConnection with three data channels.
+// negotiation.ts runs the state machine that makes all decisions, and calls the methods here. Calls
+// to the WebRTC API run one after another, and their outcomes go back to the machine as inputs.
 //
 // A *round* is one offer with its answer. The channels `control` and `bulk` are reliable, and
 // `gossip` carries datagrams. A *record* is an encrypted message of the link.
@@ -61,8 +61,8 @@ class WebRtcPath implements DirectPath {
     this.id = id
     this.#listener = listener
     this.#servers = servers
-    // A spare connection was created ahead of time, and gets its ICE servers before the first
-    // round.
+    // Use the connection that was created ahead of time, if there is one. It gets its ICE servers
+    // from `#updateIceServers`, before the first offer or answer.
     this.#connection =
       spare ??
       new RTCPeerConnection({
@@ -121,8 +121,8 @@ class WebRtcPath implements DirectPath {
     this.#enqueue(async () => {
       await this.#updateIceServers()
 
-      // The edge's description may have arrived while we waited, and may show that this attempt
-      // should be skipped.
+      // While we waited, the edge may have told us about our network. Together with what the peer
+      // has said about its own, that may show that a direct connection is unlikely to work.
       if (this.#isClosed || this.#listener.skipIfUnlikely()) {
         return
       }
@@ -155,8 +155,9 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Ordered channels queue data that the browser cannot take yet, whereas a datagram is dropped.
-   * That includes a reply to a record that arrived on one channel before the others had opened.
+   * Sends a record. If the channel is not open yet or its buffer is full, a reliable channel queues
+   * the record, and `gossip` drops it. A send can precede the opening because the channels open one
+   * by one, and we may be replying to a record that has arrived on the first.
    */
   send(name: ChannelName, bytes: Uint8Array): void {
     const channel = this.#channels[name]

@@ -1,11 +1,11 @@
-// Does the jobs of the backend's Durable Object with the ordinary client.
+// Runs the jobs of the *backend*, the Durable Object that acts for the application's server, with
+// an ordinary Waypost client. The object calls `run` for each job, and `resume` when its alarm
+// fires.
 //
-// Concurrent jobs share one client, which is closed soon after the last of them. The object may be
-// stopped at any moment, so an alarm is pending whenever the client is open. Closing the client
-// moves that alarm to when it is really needed.
-//
-// The *backend* is the Durable Object that acts for the application's server. A *session* is one
-// run of its client, from opening to closing.
+// Concurrent jobs share one client, which is closed soon after the last of them. A *session* is one
+// such run of the client. Cloudflare may stop the object at any moment, with mail still unsent, so
+// an alarm is pending whenever the client is open. Closing the client moves that alarm to when it
+// is really needed.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -98,8 +98,9 @@ export class BackendClient implements HostedMember {
   }
 
   /**
-   * Waits for the outbox to empty, and then resets the count of attempts. A busy client may never
-   * close, and must not be taken for one that keeps failing.
+   * Waits for the outbox to empty, and then resets the count of attempts that determines the
+   * backoff. We cannot leave that to `#close`, because a busy client may never close, and would
+   * look like one that keeps failing.
    */
   async #settleMail(session: Session): Promise<void> {
     await session.settleMail()

@@ -1,7 +1,10 @@
-// Finds the secret of the backend's identity, from which the rooms' documents are derived.
+// Finds or creates the secret of the backend's identity, from which the keys of the rooms'
+// documents are derived. The *backend* is the Durable Object that acts for the application's
+// server.
 //
-// The first secret is kept for good, both in the backend's object and in the user directory. So it
-// outlasts a change of IDENTITY_SECRET, and the loss of either object.
+// The secret must never change. So we store the first one permanently, both in the backend's object
+// and in the object of the user directory. It thus survives a change of IDENTITY_SECRET, and the
+// loss of either object.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -35,8 +38,9 @@ export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
 }
 
 /**
- * With IDENTITY_SECRET, even an edge that has lost all of its data gets the same secret again. The
- * label differs from that of users' secrets, so no user id yields the same one.
+ * Creates the secret. If IDENTITY_SECRET is set, we derive it from that, so that even an edge that
+ * has lost all of its data gets the same secret again. The label differs from that of users'
+ * secrets, so no user id yields the same one.
  */
 async function newSecret({ env, network }: MemberHost): Promise<Uint8Array> {
   const { hash, random } = await openSuite()

@@ -1,5 +1,9 @@
-// The jobs for the documents of rooms. Updates only pass through here: the caller applies them
-// (../documents.ts), so that no document can keep this object from granting and rotating keys.
+// The backend's jobs that read, edit, delete and restore the documents of rooms. The *backend* is
+// the Durable Object that acts for the application's server, and a document's *log* is its sequence
+// of Yjs updates.
+//
+// These jobs only pass updates on, and the caller applies them (../documents.ts). Applying them can
+// take very long, and would keep this object from granting and rotating keys in the meantime.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
@@ -42,8 +46,10 @@ export function undeleteDocument(
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
-    // If the log can be read, the document either was never deleted, or is gone for good and the
-    // room has a new one. Only in the second case is the log an unused successor.
+    // We find out whether the document is deleted by reading its log, which then fails with
+    // `deleted`. If the log can be read, the document either is not deleted, or has been erased for
+    // good and replaced by a new one. `isUnusedSuccessor` detects the second case, as long as the
+    // new document is empty.
     let isTooLate = false
     try {
       isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))

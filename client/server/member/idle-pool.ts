@@ -1,5 +1,6 @@
-// Shares open resources, such as rooms, between concurrent jobs, and closes each soon after its
-// last use. An object with an open socket is billed, and a room has to put up with one more member.
+// Shares open resources, such as rooms, between the concurrent jobs of the backend's Durable
+// Object, and closes each soon after its last use. Keeping them open would be costly: an object
+// with an open socket is billed, and the backend would remain a member of the room.
 
 interface PoolEntry<Resource> {
   readonly opening: Promise<Resource>

@@ -1,4 +1,6 @@
-// Stores the jobs that the alarm has to run, and repeats each until it has succeeded.
+// Stores the jobs that the backend's Durable Object has to run later, and repeats each until it has
+// succeeded. backend-client.ts sets the object's alarm to `nextAtMs`, and calls `runDue` when it
+// fires.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -31,7 +33,10 @@ export class LaterJobs {
     return Math.min(...this.#readJobs().map(({ dueAtMs }) => dueAtMs))
   }
 
-  /** There is one entry for each name of a job, which keeps its earliest time. */
+  /**
+   * Schedules a job. Only one job of each name is stored, so if there is one already, the earlier
+   * of the two times applies.
+   */
   add(job: Job, atMs: number): void {
     const existing = this.#readJobs().find((stored) => stored.job.name === job.name)
     const dueAtMs = Math.min(atMs, existing?.dueAtMs ?? Infinity)
@@ -50,7 +55,10 @@ export class LaterJobs {
     }
   }
 
-  /** A job that was added again while it ran has to run once more. */
+  /**
+   * Deletes a job that has succeeded. If its entry has changed, the job was added again while it
+   * ran, and stays stored so that it runs once more.
+   */
   #deleteUnlessChanged({ name }: Job, expected: Uint8Array): void {
     const key = PREFIX + name
     const stored = readValue(this.#store, key)

@@ -1,4 +1,5 @@
-// Stores the backend's identity in its Durable Object. As in Node, the key lies beside the data
+// Stores the identity of the backend's client in its Durable Object, by implementing the `Device`
+// and `Database` that IndexedDB provides in a browser. As in Node, the key lies beside the data
 // that it encrypts. Cloudflare runs one instance of an object at a time, so locks and fences only
 // have to work within this instance.
 //

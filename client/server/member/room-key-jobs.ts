@@ -1,9 +1,9 @@
-// Connects room-keys.ts to the backend's storage, alarm and client.
+// The backend's jobs that grant, revoke and rotate the keys of the rooms' documents. The *backend*
+// is the Durable Object that acts for the application's server. `RoomKeys` has the logic, and this
+// file connects it to the object's storage, alarm and Waypost client.
 //
-// Its records bypass the client's storage, so that revoking a user who has no room's key, which is
-// the usual case, does not have to open the client.
-//
-// The *backend* is the Durable Object that acts for the application's server.
+// `RoomKeys` writes to the object's storage directly, and not through the client. Most revoked
+// users have no room's key, and revoking them then does not have to open the client.
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { oncePer, wallClockMs } from '../../core/index.ts'

@@ -26,7 +26,10 @@ export interface Intent {
   readonly hasUnknownHolders?: boolean
 }
 
-/** Says that the records of holders have been complete since this restore from a backup. */
+/**
+ * Records the restore from a backup that we have last dealt with. If the storage's `restoreId`
+ * differs, our records of holders may be incomplete.
+ */
 export interface Completeness {
   readonly restoreId: string
 }
@@ -44,9 +47,11 @@ export const INTENTS = 'room-keys/intents/'
 
 export const intentKey = (room: string) => INTENTS + room
 export const roomKey = (room: string) => ROOMS + room
-// As JSON, no user's folder is the beginning of another's.
+// The user id is quoted as JSON, so that no user's folder is a prefix of another's, even if an id
+// contains a slash.
 export const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
 export const holderKey = (userId: string, room: string) => holderFolder(userId) + room
-// '0' is the character after '/'.
+// Returns the first key after all keys in a folder, by replacing its final '/' with the next
+// character, '0'.
 export const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
 export const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")

@@ -1,15 +1,17 @@
-// Supplies the keys of the rooms' documents, remembers who has them, and rotates them.
+// Hands out the keys of the rooms' documents, records who holds them, and rotates them when a
+// holder loses access. room-key-jobs.ts calls this in the backend's Durable Object.
 //
-// A rotation is stored as an intent before it begins, and the intent is deleted only once the edge
-// has the new roster. No key is handed out while a rotation is due, and none before its holder has
-// been stored. The object's alarm finishes the rotations that were postponed or interrupted.
+// The *roster* is a document's signed list of members, in which all users with one role share a
+// *group* and its key. An *epoch* lasts from one rotation to the next, and its *generation* is a
+// hash that names it.
 //
-// After a restore or a loss of the storage, anyone may have a key without being on record. So all
-// rooms are then rotated once, and no revocation resolves before that.
+// The object can be stopped at any time. So each rotation is first stored as an *intent*, which is
+// deleted only once the edge has the new roster. The object's alarm finishes the rotations that
+// were postponed or interrupted. No key is handed out while a rotation is due, or before its holder
+// has been recorded.
 //
-// The *roster* is a document's signed list of members, where all users with one role share a
-// *group*. An *epoch* lasts from one rotation to the next, and its *generation* is a hash that
-// names it.
+// After the storage has been lost or restored from a backup, anyone may have a key without being on
+// record. All rooms are then rotated once, and no revocation resolves before that.
 
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -50,13 +52,22 @@ import {
 
 /** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
-/** A rotation takes a few calls to other objects, of which one request may make 1,000. */
+/**
+ * Maximum number of rotations in one job. Each takes a few calls to other Durable Objects, and
+ * Cloudflare allows a request only 1,000 of those.
+ */
 const ROTATIONS_PER_JOB = 100
 /** An intent that is still stored after this time has been interrupted, and is tried again. */
 export const ROTATION_RETRY_MS = 30_000
-/** Clients whose key was denied make us read a document again at most this often. */
+/**
+ * If a client reports that the edge has denied its key, we read the roster again, but at most this
+ * often.
+ */
 const REREAD_INTERVAL_MS = 10_000
-/** Each new record of a holder checks this many others, so obsolete ones cannot pile up. */
+/**
+ * Whenever we record a new holder, we check this many existing records and delete the obsolete
+ * ones, so that they cannot pile up.
+ */
 const SWEPT_PER_HOLDER = 8
 
 export interface RoomKeyPorts {
@@ -80,8 +91,10 @@ export class RoomKeys {
   }
 
   /**
-   * Resolves to the room's key for a role. Unless `isPaid` is set, it may instead name what the
-   * user's storage budget must be charged for first.
+   * Resolves to the room's key for a role. A room's first key, and the first key after a rotation
+   * that this user has caused, are charged to the user's storage budget. In those cases, this
+   * resolves to `{ due }` instead, and the caller must charge the budget and call again with
+   * `isPaid`.
    */
   grant(request: JobInput<'grantRoomKey'>): Promise<JobResult<'grantRoomKey'>> {
     const { room, userId, role, denied, isPaid } = request
@@ -92,7 +105,9 @@ export class RoomKeys {
         return { due: 'room' }
       }
 
-      // If the user's role is lower than before, this schedules a rotation of the key that it has.
+      // If the user now has a lower role than the key that it was given, that key must be rotated.
+      // `#recordChange` schedules that, but with a long delay if the client says that it was only
+      // using a reader's key (`also-reads`).
       if (userId !== undefined) {
         this.#checkRate(userId, room)
         const wasReader = role === 'read' && denied?.role === 'read'
@@ -116,7 +131,10 @@ export class RoomKeys {
     })
   }
 
-  /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
+  /**
+   * Has the keys that the user holds rotated. One call handles a limited number of rooms, so repeat
+   * it until `isDone` is true.
+   */
   async revoke(userId: string, end: AccessEnd): Promise<{ readonly isDone: boolean }> {
     await this.#invalidateKeysIfRestored()
 
@@ -135,8 +153,9 @@ export class RoomKeys {
   }
 
   /**
-   * Deletes a room's document with `remove`. We forget its groups first, so each later grant reads
-   * the roster, until the document is back or has a successor.
+   * Deletes a room's document with `remove`. We first clear the groups in our record of the room.
+   * Later grants then cannot answer from that record, and have to read the roster, which tells them
+   * whether the document is deleted, restored or replaced by a new one.
    */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
@@ -294,7 +313,10 @@ export class RoomKeys {
 
   // ---- rotating ---------------------------------------------------------------------------------
 
-  /** Sets the alarm for the earliest intent. One that is due now gets an alarm for its retry. */
+  /**
+   * Sets the alarm for the earliest intent. An intent that is due now is about to be carried out,
+   * so its alarm is for a retry, in case that is interrupted.
+   */
   #scheduleWakeUp(intents: readonly Intent[]): void {
     const nowMs = this.#ports.nowMs()
     const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
@@ -303,7 +325,10 @@ export class RoomKeys {
     }
   }
 
-  /** A room that fails does not keep the others from being rotated. */
+  /**
+   * Rotates the keys of these rooms, a few at a time. If one fails, the others are still rotated,
+   * and the first error is thrown at the end.
+   */
   async #rotateAll(rooms: readonly string[]): Promise<void> {
     const waiting = [...rooms]
     const errors: unknown[] = []
@@ -334,7 +359,8 @@ export class RoomKeys {
           throw error
         }
 
-        // `reopen` rotates in any case.
+        // A deleted document cannot be rotated, so we drop the intent. If the document is restored,
+        // `reopen` rotates its key anyway.
         this.#ports.store.write(new Map([[intentKey(room), undefined]]))
       }
     })
@@ -345,14 +371,18 @@ export class RoomKeys {
     return intent !== undefined && intent.atMs <= this.#ports.nowMs()
   }
 
-  /** Usually answers from storage, so a full room can fetch the next key without a socket. */
+  /**
+   * Resolves to the room's current epoch. We answer from our stored record if possible, so that all
+   * members of a room can fetch the next key without our opening a socket to the document.
+   */
   async #findEpoch({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
     const known = this.#readRow<RoomRow>(roomKey(room))
     if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
       return this.#syncRoster(room, role)
     }
 
-    // If the edge denies the current key, either it or we have lost data.
+    // If the client reports that the edge has denied the very key that we have on record, either
+    // the edge or we have lost data. The roster then shows what is current.
     const isDenied = denied?.generation === known.generation && denied.role === role
     const mayReread = this.#ports.nowMs() >= known.readAtMs + REREAD_INTERVAL_MS
     return isDenied && mayReread ? this.#syncRoster(room, role) : known

@@ -1,4 +1,6 @@
-// One run of the backend's client, from the first job after a pause until the object is idle again.
+// A *session* is one run of the backend's Waypost client, from the first job after a pause until
+// there is no more work. It holds the client, and pools of the rooms and documents that jobs have
+// open. backend-client.ts opens and closes it.
 //
 // The *backend* is the Durable Object that acts for the application's server.
 
@@ -15,9 +17,15 @@ import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
 import { objectDevice } from './object-device.ts'
 
-/** Consecutive messages share one visit to a room, but its members hardly wait for the backend. */
+/**
+ * How long the backend stays in a room after a job. That is long enough for consecutive messages to
+ * share one join, and short enough that it hardly lingers as a member.
+ */
 const ROOM_IDLE_MS = 1_000
-/** An edit reads the document first, and the application's callback runs in between. */
+/**
+ * How long a document stays open after a job. An edit consists of two jobs, a read and a write,
+ * between which the application's callback runs.
+ */
 const DOCUMENT_IDLE_MS = 5_000
 /** How long a wake-up waits for the outbox to empty, before it leaves the rest to the next one. */
 const MAIL_WAIT_MS = 20_000
@@ -75,8 +83,9 @@ export class Session {
   }
 
   /**
-   * What is left of the mail that we have sent. Until the mailbox is open, the client may not have
-   * read its stored outbox, so that counts as `unsent`.
+   * The state of the mail that we have sent: `unsent` while any is in the outbox, and `unconfirmed`
+   * while any awaits confirmation. Until the mailbox is open, the client may not have read its
+   * stored outbox, so we assume `unsent`.
    */
   get backlog(): Backlog {
     const { mail }: { mail?: MailStatus } = this.waypost.status().report
