@@ -1,8 +1,10 @@
-// Decides when a writer appends to a document's log, and whose edits the entry contains. Every
-// entry costs a 3.3 kB signature and a row at the edge, however little it contains.
+// Decides when a writer appends an entry to a document's *log*, which stores its edits at the edge,
+// and whose edits that entry contains. Every entry costs a 3.3 kB signature and a row of storage,
+// however little it contains. client/documents/log-sync.ts asks this class, and does the appending.
 //
-// A writer batches its own edits. It also keeps the live edits of other writers until it sees them
-// in the log, and appends them itself in two cases:
+// Each edit is first sent *live*, which means that it is relayed to the other clients but not
+// stored. A writer batches its own edits for the log. It also keeps the live edits of other writers
+// until it sees them in the log, and appends them itself in two cases:
 //
 // - In a crowded document, each entry *carries* everybody's edits. The author of the newest entry
 //   is the leader, and goes on appending while it types. The others wait a little longer than its
@@ -11,8 +13,9 @@
 // - If an edit stays out of the log, for example because its author has crashed, any writer
 //   *adopts* it, because its own edits may depend on it.
 //
-// A writer pays for its entries, while a live edit costs its author nothing, so both have a daily
-// allowance. Nothing here decides whether an edit is saved. Only reading it in the log does.
+// A writer pays for its entries, while a live edit costs its author nothing. Carrying and adopting
+// therefore each have a daily allowance. Nothing here decides whether an edit is saved: it counts
+// as saved only once the client has read it in the log.
 
 import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
@@ -68,6 +71,8 @@ export class AppendSchedule {
     let adoptAtMs = NEVER
 
     for (const { dueAtMs, sharedAtMs } of this.#edits.values()) {
+      // `IN_NEXT_ENTRY` marks our own edits, and those that we have already adopted. Any other edit
+      // belongs to another writer, and `dueAtMs` is when we will adopt it.
       if (dueAtMs === IN_NEXT_ENTRY) {
         oldestOwnAtMs = Math.min(oldestOwnAtMs, sharedAtMs)
       } else {
@@ -103,7 +108,10 @@ export class AppendSchedule {
     }
   }
 
-  /** The log has a new entry. For our own, `appended` follows. */
+  /**
+   * Called for each new entry in the log. Its author is now the leader, so we give up the lead. If
+   * the entry is our own, `appended` is called next and takes the lead again.
+   */
   logGrew(nowMs: number): void {
     this.#isLeader = false
     this.#busyUntilMs = nowMs + APPEND_PERIOD_MS
@@ -137,13 +145,17 @@ export class AppendSchedule {
   }
 
   /**
-   * While this is true, not even urgent edits are appended, as the entry would include the repair.
+   * True if today's allowance for repairs is used up. Not even urgent edits are appended then,
+   * because their entry would also contain the repair.
    */
   isRepairPaused(nowMs: number): boolean {
     return nowMs < this.#repairAtMs
   }
 
-  /** A new epoch may have removed the author of the false checkpoints, so repairs resume. */
+  /**
+   * Called with the document's *epoch*, which increases with each key rotation. A rotation may have
+   * removed the author of the false checkpoints, so we allow repairs again.
+   */
   setEpoch(epoch: number): void {
     if (epoch > this.#epoch) {
       this.#epoch = epoch
@@ -169,7 +181,10 @@ export class AppendSchedule {
     return bytes <= ADOPTED_PER_DAY.bytes
   }
 
-  /** Returns when to adopt an edit that arrives now, which is after its author's longest wait. */
+  /**
+   * Returns when to adopt a live edit that arrives now, if it has not appeared in the log by then.
+   * The delay is longer than its author would wait before appending the edit itself.
+   */
   adoptAtMs(nowMs: number): number {
     // Beyond the daily allowance, edits wait for the next batch, so that they share one entry.
     const hasEntriesLeft = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries

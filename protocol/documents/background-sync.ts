@@ -1,4 +1,6 @@
-// Decides when a device syncs its closed documents, and which ones.
+// Decides when a device syncs the documents that the application does not have open, and which
+// ones. `BackgroundSchedule` decides when, `planRound` chooses the documents, and
+// client/documents/background-sync.ts does the work.
 //
 // The work is done in rounds. Each syncs the catalogue, and then the documents that the device has
 // a reason to sync. The first round of a page, and one round an hour, also *refreshes* a fixed
@@ -20,7 +22,10 @@ const FREQUENT_DOCUMENTS = 50
 /** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
 const REFRESHED = { newest: 3, stalest: 2 } as const
 const REFRESH_PERIOD_MS = HOUR_MS
-/** A backlog is synced in batches, which leave the application most of its 100 sockets a minute. */
+/**
+ * A backlog is synced in batches. A client may open 100 sockets a minute, and a batch leaves most
+ * of those to the application.
+ */
 const BATCH = { documents: 40, pauseMs: MINUTE_MS } as const
 /** This delay keeps a round from competing with the documents that are being opened. */
 const START_DELAY_MS = 3_000
@@ -51,7 +56,8 @@ export function planRound(
   documents: readonly ClosedDocument[],
   { dateMs, isRefresh, savesData }: RoundOptions,
 ): { ids: string[]; hasBacklog: boolean } {
-  // A date in the future comes from a clock that was wrong, and must not postpone the next check.
+  // A check dated in the future comes from a clock that was wrong. We take the absolute difference,
+  // so that such a date cannot postpone the next check.
   const ageMs = ({ checkedAtMs = 0 }: ClosedDocument) => Math.abs(dateMs - checkedAtMs)
   const stalest = documents
     .filter(({ checkedAtMs }) => checkedAtMs !== undefined)

@@ -1,10 +1,13 @@
 // Decides when a document's log is compacted, and which replaced logs the edge keeps as backups.
 //
 // A *checkpoint* is an encrypted snapshot of the content, and the *tail* is the entries after it.
-// Any writer can replace the log with a checkpoint, and the edge cannot tell whether that is true
-// to the log. Even an admin's checkpoint may contain damage that the admin has not noticed yet. So
-// these rules ignore who signs checkpoints, and how many there are. They depend only on the edge's
-// clock and on the visits of admins, neither of which a writer controls.
+// Any writer can replace the log with a checkpoint. The edge cannot read it, and so cannot tell
+// whether it has left out or damaged content. Even an admin's checkpoint may contain damage that
+// the admin has not noticed yet.
+//
+// The edge therefore keeps two replaced logs as backups. The rules for replacing those ignore who
+// signs checkpoints, and how many there are. They depend only on the edge's clock and on the visits
+// of admins, neither of which a writer controls.
 //
 // Invariant: whenever a shared document is damaged, the edge has a log that began before the
 // damage, until RESTORE_WINDOW_MS after an admin's device first reads the damaged document.
@@ -44,7 +47,10 @@ export interface Backups<Log> {
   readonly visitedAtMs?: number
 }
 
-/** Returns the same object if the visit changes nothing. */
+/**
+ * Records that an admin has read the document. The first such visit after both backups exist starts
+ * the restore window. Any other visit changes nothing, and returns the same object.
+ */
 export function afterAdminVisit<Log>(backups: Backups<Log>, nowMs: number): Backups<Log> {
   const startsWindow = backups.logs.length === BACKUPS_MAX && backups.visitedAtMs === undefined
   return startsWindow ? { ...backups, visitedAtMs: nowMs } : backups

@@ -152,7 +152,8 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
     throw new WireError('unknown-type')
   }
 
-  // A view would keep the envelopes in memory after they have been dropped.
+  // The decoded fields are views of the same buffer as the envelopes. We copy them, because they
+  // would otherwise keep the envelopes in memory after those have been dropped.
   const detach = (view: Uint8Array) => (signed.envelopes.length > 0 ? view.slice() : view)
   const content = detach(signed.content)
   const signature = detach(signed.signature)
@@ -210,8 +211,9 @@ export const readMemberRecord = MEMBER_RECORD.read
 export const readRole = t.oneOf(...ROLES).read
 
 /**
- * True for the roster entries that a read-only token may not bring. That includes a `remove` that
- * only rotates the keys, because its author could lock the others out with useless envelopes.
+ * True for the roster entries that the edge refuses from a user whose token is read-only. That
+ * includes a `remove` that only rotates the keys, because its author could lock the others out by
+ * giving them useless envelopes.
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
   ['create', 'invite', 'add', 'remove', 'delete', 'undelete', 'group'].includes(kind)

@@ -18,9 +18,9 @@ import { SIZES } from '../core/crypto/suite.ts'
  */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
- * Headers in which the Worker passes the first frame and the validated id to the object. The object
- * cannot take the id from the URL, because a URL can encode the same id in several ways.
- * `connectionId` is the one that the client has proved.
+ * Headers in which the Worker passes the first frame, the document's validated id and the client's
+ * authenticated connection id to the Durable Object. The object cannot take the document's id from
+ * the URL, because a URL can encode the same id in several ways.
  */
 export const DOCUMENT_HEADERS = {
   read: 'x-waypost-read',
@@ -53,8 +53,9 @@ const TYPES = {
   joined: 0x93, // The number of other sockets; for the new socket itself, its own Sender.
   left: 0x94, // The address of the socket that closed.
   checkpointWanted: 0x95, // The seq of the checkpoint to replace, or 0.
-  // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then
-  // each change.
+  // 0; a Share (shares.ts). It is sent only on the socket of a user's catalogue, which lists their
+  // documents. The existing shares arrive before the first page with `isLast`, and later each
+  // change.
   share: 0x96,
 } as const
 

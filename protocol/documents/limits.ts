@@ -34,8 +34,8 @@ export const INVITATION_LIFETIME_MS = 7 * DAY_MS
 /** How long the edge keeps a deleted document, so that an admin can undelete it. */
 export const UNDELETE_PERIOD_MS = 7 * DAY_MS
 /**
- * Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the
- * admin can retry the removal.
+ * The edge rejects an admin's removal of a member as stale if the log has changed since the admin
+ * read it. It then pauses edits for at most this long, so that the admin's retry can succeed.
  */
 export const REMOVAL_PAUSE_MS = 10_000
 /**

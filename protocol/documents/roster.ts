@@ -1,8 +1,12 @@
 // The members of a document, and the rules for what each may sign.
 //
 // The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds
-// a slot, and every removal starts a new epoch with new keys. The edge and the client both use this
-// class, so they reach the same decisions. It does not check signatures; crypto/signatures.ts does.
+// a *slot*, which holds one member's or invitation's public keys and role. Every removal starts a
+// new *epoch* with new keys. The edge and the client both use this class, so they reach the same
+// decisions.
+//
+// An entry is added in two steps: `check` returns the change that it would make, and `apply` makes
+// that change. In between, crypto/signatures.ts verifies the signatures, which this class does not.
 //
 // The roster's *version* is its number of entries. An *envelope* holds an epoch's keys, encrypted
 // for one slot. A *group* is a slot that all users with one role in a room share.
@@ -112,7 +116,10 @@ export interface RosterChange {
   }
 }
 
-/** A user who replaces a stolen identity must keep the right to undelete what the thief deleted. */
+/**
+ * True for the entries that even a deleted document accepts. A thief may have deleted the document
+ * with a stolen identity, and its owner must be able to move to a new key and still undelete it.
+ */
 const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
 
 export class DocumentRoster {
@@ -279,7 +286,10 @@ export class DocumentRoster {
     return this.isRotatedOut(signer) && !this.#retainedHashes.has(toBase64url(hash))
   }
 
-  /** True if a removal has already decided which of this slot's entries stay valid. */
+  /**
+   * True if the slot had ended by the last key rotation. That rotation's entry has then listed
+   * which of the slot's edits stay valid.
+   */
   isRotatedOut(slot: number): boolean {
     const until = this.slots[slot]?.until ?? Number.POSITIVE_INFINITY
     return until <= this.epochSince
@@ -421,7 +431,8 @@ export class DocumentRoster {
       return undefined
     }
 
-    // A group signs nothing, or any one of its users could lock out the others.
+    // A group may not change the roster. All of its users share its key, so any one of them could
+    // otherwise lock out the others.
     if (signer.isGroup) {
       return undefined
     }
@@ -505,8 +516,9 @@ export class DocumentRoster {
   }
 
   /**
-   * Nobody but the admin vouches for a group's keys. In a document with a member list, it could
-   * therefore pass off its own key as another member's, so groups and members never mix.
+   * Adds a group. Nobody but the admin vouches for a group's keys, so in a document with individual
+   * members, an admin could use a group to pass off its own key as another member's. A document
+   * therefore has either groups or individual members, never both.
    */
   #group(from: Reader): RosterChange | undefined {
     const added = {
@@ -523,7 +535,10 @@ export class DocumentRoster {
     return hasMemberList || isTaken || isFull || this.find(added.id) ? undefined : { added }
   }
 
-  /** A member may join again to get a higher role. */
+  /**
+   * Turns an invitation into a member. Someone who is a member already may use an invitation only
+   * to get a higher role, and their old slot then ends.
+   */
   #join(invitation: RosterSlot, from: Reader): RosterChange | undefined {
     const { role } = invitation
     const added = { role, ...readMemberRecord(from), envelope: this.#readEnvelopeLocation(from) }

@@ -22,9 +22,10 @@ export const SHARE_BYTES_MAX = SIZES.kemCiphertext + 3 * SHARE_NAME_LENGTH_MAX +
 const SHARES_MAX = 400
 
 /**
- * A sender may hold at most a third as many shares as there are free places, which is 100 for the
- * first sender. One sender therefore never fills the inbox. A share that does not fit is refused,
- * and never replaces another.
+ * Returns true if a sender may add another share for a user. `fromSender` counts that sender's
+ * shares, and `total` all of the user's. A sender may hold at most a third as many shares as there
+ * are free places, which is 100 for the first sender, so one sender can never take all places. A
+ * share that does not fit is refused, and never replaces another.
  */
 export function mayAddShare(fromSender: number, total: number): boolean {
   const freePlaces = SHARES_MAX - total

@@ -1,5 +1,8 @@
 // Describes what an application allows a user to do, and checks requests against those permissions.
-// Both tokens and the `authorize` hook produce an `Access`. An edge that requires one is *closed*.
+//
+// A *closed* edge admits only the users whom the application has authorized. It gets each user's
+// `Access` from their token, or from the application's `authorize` hook. `accessProblem` validates
+// that object, and `findDenial` compares it with what a request wants to do.
 
 import { SERVER_USER_ID } from './server-user.ts'
 

@@ -1,6 +1,9 @@
 // A *lease* is a time-limited permission to keep a socket open on a closed edge, which is one that
-// requires users to log in. The Worker grants a lease after checking the user's access, and the
-// client must keep renewing it.
+// requires users to log in. A socket can outlive the access with which it was opened, so the client
+// must keep renewing its lease.
+//
+// The Worker creates a lease after checking the user's access, and passes it in a header to the
+// Durable Object that holds the socket. This file defines the lease, its lifetime and that header.
 
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
@@ -35,9 +38,9 @@ export interface Lease {
 }
 
 /**
- * Maximum time before a token is verified again. The limit is needed because the token's signing
- * key may have been removed from `TOKEN_JWKS_URL`. An operator who lowers `ACCESS_LEASE_MS` lowers
- * it too.
+ * Returns the longest time before a token is verified again. Even a token that has not expired can
+ * become invalid, because its signing key may be removed from `TOKEN_JWKS_URL`. The limit scales
+ * with `ACCESS_LEASE_MS`, so that an operator who lowers that setting also lowers this one.
  */
 function tokenLeaseMaxMs(accessLeaseMs: number): number {
   return Math.min(600_000, 10 * accessLeaseMs)
@@ -74,8 +77,8 @@ export function createLease(
     }
   }
 
-  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce
-  // them, but not each other's user ids.
+  // Requests for Waypost's internal rooms have no `room`. Those rooms connect strangers. Their
+  // members learn each other's rights in order to enforce them, but not each other's user ids.
   const isInternalRoom = need.room === undefined
   const user = userJson(isInternalRoom ? {} : access)
 

@@ -1,6 +1,8 @@
-// The messages between `connect(edge, { auth })` and `backend.authorize()`. A page posts a request
-// as JSON, and gets a grant, status 204 after signing out, or an error status with a
-// `LoginRefusal`.
+// The messages with which a page logs in at the application's own server. The page sends them from
+// `connect(edge, { auth })`, and the server answers them in `backend.authorize()`.
+//
+// The page posts a `LoginRequest` as JSON. The response is a `LoginGrant`, status 204 after signing
+// out, or an error status with a `LoginRefusal`.
 
 import type { Access } from './access.ts'
 
@@ -31,7 +33,10 @@ export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
   readonly token: string
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */
   readonly id?: string | undefined
-  /** Absent if the application does not pass `loggedInAt`, so that this login cannot be ended. */
+  /**
+   * When the user logged in, which identifies the login so that it can be ended later. It is absent
+   * if the application does not pass `loggedInAt`.
+   */
   readonly loggedInAtMs?: number | undefined
   /** True if the server has an IDENTITY_SECRET, and so decides which keys its users have. */
   readonly issuesSecrets: boolean

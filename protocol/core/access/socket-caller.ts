@@ -1,5 +1,9 @@
-// The information that the Worker passes to a Durable Object about the client of an admitted
-// socket.
+// The Worker admits a socket, but a Durable Object then holds it and must know who its client is.
+// The Worker therefore adds that information to the URL which it forwards (`setSocketCaller`), and
+// the object reads it from there (`getSocketCaller`).
+//
+// A *client of another library* is one that connects through a compatibility route, such as the one
+// for partyserver's clients, instead of using Waypost's own client.
 
 import type { Grant } from './grant.ts'
 

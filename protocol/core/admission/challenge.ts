@@ -8,6 +8,10 @@
 // The time is in seconds. It selects the daily key of the MAC, so a challenge issued before
 // midnight can still be verified the next day. The tag holds the first bytes of the resource, which
 // lets the edge reject a challenge for another resource without computing a hash.
+//
+// The *scope* says what the challenge may be used for, such as a pass or mail, and the *resource*
+// is a hash of its target, such as the network or the mailbox (limits.ts). `bits` and `count` are
+// the difficulty and the number of the puzzles in its proof of work.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'

@@ -1,6 +1,10 @@
-// A short hash of everything that decides who may open a socket. Sockets outlive a deployment while
-// their object hibernates. Each socket is therefore tagged with the fingerprint of the settings
-// under which it was admitted, and is closed when the fingerprint changes (decision 2).
+// Computes the *admission fingerprint*: a short hash of all settings that decide who may open a
+// socket.
+//
+// Sockets survive a deployment while their Durable Object hibernates, so a client could stay
+// connected under settings that would now refuse it. The Worker therefore tags each socket with the
+// fingerprint under which it was admitted, and the object closes the socket when its own
+// fingerprint differs (decision 2).
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../base/bytes.ts'

@@ -33,7 +33,10 @@ export interface KeyRing {
   readonly previous?: EdgeKeys | undefined
 }
 
-/** Returns undefined if the setting is too short. Its format is free, because it is only hashed. */
+/**
+ * Returns the secret's bytes, or undefined if it is too short. Any text will do, because the secret
+ * is only hashed.
+ */
 export function parseSecret(text: string): Uint8Array | undefined {
   return text.length < SECRET_BYTES_MIN ? undefined : utf8(text)
 }

@@ -1,4 +1,7 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
+//
+// A *pass* is a client's ticket for the edge (pass.ts). To get one, the client signs a *challenge*
+// (challenge.ts), and solves a proof of work if the challenge demands one.
 
 /**
  * How long a client has to solve a challenge. This is enough for a slow phone, even if it sleeps
@@ -48,8 +51,8 @@ export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
 /**
- * The only scope that a page's first script needs. It is a separate constant, so that bundlers can
- * leave `SCOPE` out of that script.
+ * The value of `SCOPE.client`. A page's first script needs no other scope, and having this one as a
+ * separate constant lets bundlers leave `SCOPE` out of that script.
  */
 export const CLIENT_SCOPE = 3
 

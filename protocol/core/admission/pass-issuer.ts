@@ -1,4 +1,5 @@
-// Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
+// Decides whether to issue a pass in response to a client's request (pass-request.ts). The Worker
+// calls `decidePass` from workers/core/admission.ts.
 //
 // A *pass* is a short-lived ticket which certifies that a client owns its peer id. To get one, the
 // client signs a challenge, and solves a proof of work if the edge demands one. A *voucher* is a
@@ -113,6 +114,7 @@ export async function decidePass(
 
   const requiresWork = challenge.bits > 0
   if (requiresWork) {
+    // The claimed peer id is part of the binding, so a proof that was made for another peer fails.
     const binding = await proofOfWorkBinding(hash, audience, subject)
     const hasWorked = await isValidProofOfWork(hash, challenge, binding, proofOfWork)
     if (!hasWorked) {
@@ -140,6 +142,7 @@ export async function decidePass(
     return 'spent'
   }
 
+  // A pass stores its expiry in whole seconds, so we report the same rounded time to the caller.
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
   const pass = await mintPass(hash, ring.current, network, { subject, expiresAtMs })
   return { pass, expiresAtMs, subject }

@@ -6,7 +6,8 @@
 //   signature   of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
 // An ephemeral identity signs with Ed25519, which spares a new visitor a slow ML-DSA signature
-// before its socket can open.
+// before its socket can open. It sends its *preimage*: the bytes whose hash is its peer id, which
+// contain that Ed25519 key.
 //
 // The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's
 // upgrade request. In an upgrade request, `socket` names the room and the session, so the request
@@ -52,8 +53,8 @@ export function makeClientChallenge(
 }
 
 /**
- * The proof of work is not covered by the signature, so it can be solved while the request is being
- * signed.
+ * Signs and encodes a pass request. `proofOfWork` may be a promise: the signature does not cover
+ * the proof, so the proof can be solved while the request is being signed.
  */
 export async function encodePassRequest(
   challenge: Challenge,

@@ -102,7 +102,10 @@ export async function checkPass(
   return 'forged'
 }
 
-/** Most edges serve a single network, and need its tag on every request. */
+/**
+ * Caches the last network's tag. Most edges serve a single network, and would otherwise hash its
+ * name on every request.
+ */
 let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {

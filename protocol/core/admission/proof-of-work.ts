@@ -24,8 +24,9 @@ const NONCE_BYTES = 4
 const LOAD_WINDOW_MS = 10_000
 
 /**
- * Adds one bit of work for each doubling of the load. Only issued passes count as load, because
- * anyone can request challenges.
+ * Returns the number of leading zero bits to require per puzzle. Above `PASSES_PER_SECOND_CALM`,
+ * each doubling of the load adds one bit, which doubles the work. Only issued passes count as load,
+ * because anyone can request challenges.
  */
 export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
   const overload = Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)
@@ -38,7 +39,10 @@ export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK
  * `LOAD_WINDOW_MS`.
  */
 export class PassLoad {
-  /** The number of passes so far, each of which has decayed with its age at `#atMs`. */
+  /**
+   * The sum of the weights of all passes at the time `#atMs`. A pass starts with a weight of 1,
+   * which halves every `LOAD_WINDOW_MS`.
+   */
   #weight = 0
   #atMs = 0
 

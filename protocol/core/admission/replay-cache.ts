@@ -1,5 +1,6 @@
-// Limits how often one challenge can be used to request a pass (pass-issuer.ts). A challenge that
-// has reached the limit is *spent*.
+// Limits how often one challenge can be used to request a pass, which is a client's ticket for the
+// edge. pass-issuer.ts consults the cache before it verifies a request's signature. A challenge
+// that has reached the limit is *spent*.
 
 import { toBase64url } from '../base/encoding.ts'
 import { CHALLENGE_LIFETIME_MS } from './limits.ts'

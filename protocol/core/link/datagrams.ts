@@ -7,8 +7,9 @@ import * as t from '../base/basic-codecs.ts'
 const numbered = { number: t.u32, data: t.rest }
 
 /**
- * The contents of a `linkDatagram` frame on a direct path. A `copy` repeats the `original` with the
- * same number. With a `report`, the receiver asks for this many copies of each from now on.
+ * The contents of a `linkDatagram` frame on a direct path. A `copy` repeats the `original` that has
+ * the same number. A `report` travels the other way: with it, the receiver tells the sender how
+ * many copies of each datagram to send from now on.
  */
 export const DATAGRAM = t.union({
   original: numbered,

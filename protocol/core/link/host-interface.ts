@@ -1,8 +1,9 @@
 // The inputs and effects of a link (machine.ts), the reliable connection between two endpoints.
 //
-// The host encrypts frames and carries them over a *path*: a direct connection (`webrtc`) or the
-// `relay`. Messages travel on *lanes*, each with its own order and window. A side that has lost its
-// state starts a new *epoch*, in which it numbers its fragments from 0 again.
+// The *host* is the code that runs the link's state machine (client/core/link/peer-link.ts). It
+// encrypts frames and carries them over a *path*: a direct connection (`webrtc`) or the `relay`.
+// Messages travel on *lanes*, each with its own order and flow-control window. A side that has lost
+// its state starts a new *epoch*, in which it numbers its fragments from 0 again.
 
 import type { DropReason } from '../base/drops.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
@@ -36,8 +37,9 @@ export type LinkInput =
   /** A decrypted frame has arrived from the peer. */
   | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
   /**
-   * `roundTripMs` was measured by the handshake, and sets the first timeout of the messages that
-   * have waited for it.
+   * The relay can now carry frames. If the link's handshake has measured a round trip,
+   * `roundTripMs` sets the first retransmission timeout of the messages that were queued during
+   * that handshake.
    */
   | { readonly kind: 'pathUp'; readonly path: 'relay'; readonly roundTripMs?: number | undefined }
   /**
@@ -70,7 +72,10 @@ export type LinkEffect =
       /** The frame's bytes in several parts, to avoid a copy. */
       readonly frame: readonly Uint8Array[]
     }
-  /** A whole message has arrived. The host names it by its `ticket` in the verdict. */
+  /**
+   * A whole message has arrived. The host passes `ticket` back in its `verdict` input, to say which
+   * message it is accepting or rejecting.
+   */
   | {
       readonly kind: 'deliver'
       readonly lane: Lane

@@ -75,7 +75,10 @@ export const DEPARTED_GRACE_MS = 20_000
  */
 export const STRANGER_WAITS_MS = 5_000
 
-/** Maximum number of ended links for which we remember where a new link has to continue. */
+/**
+ * When a link ends, we remember how far it had received, so that a new link to the same peer can
+ * discard duplicates. This is the maximum number of such positions.
+ */
 export const ENDED_LINKS_MAX = 1_000
 
 /**

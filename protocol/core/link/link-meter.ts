@@ -73,7 +73,10 @@ export class LinkMeter {
     }
   }
 
-  /** This is the plain mean of the first messages, and becomes a moving average after that. */
+  /**
+   * Adds a sample of 1 (delivered) or 0 (failed). The estimate is the plain mean of the first
+   * `RELIABILITY_MESSAGES` samples, and an exponential moving average after that.
+   */
   #updateReliability(sample: number): void {
     this.#messages++
 

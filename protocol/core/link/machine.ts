@@ -8,7 +8,8 @@
 // path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from
 // 0 again. README.md has the details.
 //
-// The host accepts or rejects each application message that it is given. That decision is its
+// The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
+// effects. It accepts or rejects each application message that it is given. That decision is its
 // *verdict*, and the acknowledgement carries it back to the sender.
 //
 // Invariants
@@ -80,8 +81,8 @@ interface ReceivingEpoch {
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /**
-   * Limits each lane's unacknowledged bytes further than the receiver's window does. The host
-   * lowers it for a relay with small buffers.
+   * An extra limit on each lane's unacknowledged bytes, which applies in addition to the receiver's
+   * window. The host lowers it when the relay has small buffers.
    */
   windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
@@ -134,7 +135,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
   }
 
-  /** While this is true, `readPosition` omits a message that the host may still accept. */
+  /**
+   * True if the host has yet to accept or reject a delivered message. `readPosition` does not
+   * include that message, although the host may still accept it.
+   */
   get awaitsVerdict(): boolean {
     return LANES.some((lane) => this.#receiving?.lanes[lane]?.awaitsVerdict)
   }
@@ -156,7 +160,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.waitingMessages ?? 0), 0)
   }
 
-  /** Counts waiting messages, but not the data of streams, which always fills its queue. */
+  /**
+   * Returns the number of queued messages with this priority. The `streams` lane is left out,
+   * because a running transfer always keeps its queue full.
+   */
   queueDepth(priority: Priority): number {
     const lanes = LANES.filter((lane) => lane !== 'streams')
     return lanes.reduce((sum, lane) => sum + (this.#sending[lane]?.queueDepth(priority) ?? 0), 0)
@@ -359,6 +366,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'drop', reason: 'stale' })
     }
 
+    // On a lane's first frame, we start at the sender's `base`. Everything before that has been
+    // acknowledged, perhaps by an earlier link, or abandoned.
     const lane =
       receiving.lanes[frame.lane] ??
       this.#createReceivingLane(frame.lane, { next: frame.base, rejected: [] })
@@ -394,7 +403,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /**
-   * A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale.
+   * Returns our receiving state for a frame's epoch, or undefined if that epoch is an old one. A
+   * higher epoch means that the peer has restarted the link, so we start with empty lanes.
    */
   #stateForEpoch(epoch: number): ReceivingEpoch | undefined {
     if (this.#receiving !== undefined && epoch < this.#receiving.epoch) {
@@ -479,8 +489,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const unread = this.#unread[lane]
     unread.bytes = Math.max(0, unread.bytes - bytes - LINK_OVERHEAD_BYTES)
 
-    // A sender that sees a small window may be blocked, so it cannot wait for the next data's
-    // acknowledgement to learn the new size.
+    // The peer normally learns the new window when we acknowledge its next data. If the window that
+    // we last advertised was small, the peer may be blocked and send no more data, so we send an
+    // acknowledgement just to update the window.
     if (this.#advertisedWindow[lane] < LINK_WINDOW_BYTES / 2) {
       this.#scheduleAck(lane, this.#path)
     }
@@ -572,7 +583,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const epoch = this.#epoch
     const { windowBytesMax } = this
 
-    // Streams are slower to leave a silent direct path, because they would resend a whole window.
+    // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
+    // lane stays longer, because moving would make it resend a whole window of data.
     const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
     const path = staysDirect ? 'webrtc' : this.#path
 
@@ -602,7 +614,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  /** Repeats a critical message on the other path. That path is not expected to answer. */
+  /**
+   * Called after a fragment has been sent. If it belongs to a critical message, this repeats it on
+   * the other path. The copies bypass `#transmitData`, so that `PathHealth` does not wait for an
+   * acknowledgement on that path.
+   */
   #sendRedundantCopies(sending: SendingLane, usedPath: PathName): void {
     if (!this.#isRelayUp || this.#direct === undefined) {
       return

@@ -2,8 +2,12 @@
 // responsive, meaning that the peer answers data with acknowledgements and pings with pongs. While
 // the relay also works, `PathChoice` compares the two. README.md has the timeouts.
 //
-// This code is downloaded only when a link first gets a direct path. It therefore also decides what
-// is sent redundantly, which needs such a path too.
+// The link (machine.ts) reports what it sends and receives, and asks this class which path to use
+// and when to ping. A path that stops responding goes from `alive` to `silent`. When frames arrive
+// again, it is on probation (`proving`) for a while before it counts as `alive` again.
+//
+// This code is downloaded only when a link first gets a direct path. It also decides what is sent
+// redundantly, because that needs a direct path too.
 
 import { backoffMs } from '../base/backoff.ts'
 import { encode } from '../base/basic-codecs.ts'
@@ -28,11 +32,14 @@ const PATH_IDLE_AFTER_MS = 10_000
 /** The ping interval of an idle path. Many NATs forget a UDP mapping after 30 seconds. */
 const PATH_IDLE_PING_MS = 25_000
 /**
- * One side of an idle path (the *polite* one) waits this much longer, so that the other side's ping
- * and its pong serve both.
+ * One ping and its pong show both sides that an idle path works. One side (the *polite* one)
+ * therefore waits this much longer before pinging, and normally receives the other's ping first.
  */
 const POLITE_DELAY_MS = 2_000
-/** A path that has lost more of its recent pings is watched until that estimate has fallen. */
+/**
+ * A path that has lost more than this fraction of its recent pings does not become idle, and so
+ * keeps the short ping interval.
+ */
 const IDLE_LOSS_MAX = 0.1
 /**
  * Streams move to the relay only after the direct path has not responded for this long. A saturated
@@ -80,7 +87,9 @@ export class PathHealth {
   #state: State = { kind: 'down' }
   #receivedAtMs = 0
   #pingedAtMs = 0
-  /** When there was last a reason to watch the path closely. */
+  /**
+   * When the path last carried traffic or was in doubt. It becomes idle `PATH_IDLE_AFTER_MS` later.
+   */
   #activeAtMs = 0
   #isIdle = false
   /** When the path last stopped being idle. */
@@ -98,7 +107,10 @@ export class PathHealth {
    * period.
    */
   #recentSilences = 0
-  /** A path counts as alive from the moment it opens, before anything has arrived on it. */
+  /**
+   * True once a frame has arrived since the path opened. The state does not show this, because a
+   * path is `alive` from the moment it opens.
+   */
   #hasAnswered = false
   #roundTripMs: number | undefined
   #jitterMs = 0
@@ -196,7 +208,10 @@ export class PathHealth {
   // The link reports what it sends and receives. Sending data or a ping starts a wait for the
   // response, and the timers below declare the path silent if that wait lasts too long.
 
-  /** The path is used at once, because opening it has taken a round trip on it. */
+  /**
+   * Records that the direct path has opened. It counts as alive at once, because opening it has
+   * already taken a successful round trip.
+   */
   opened(nowMs: number): void {
     this.#choice.opened()
 
@@ -291,8 +306,9 @@ export class PathHealth {
       return
     }
 
-    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
-    // the direct path from looking silent.
+    // When a message is sent over both paths, the peer may acknowledge it only on the relay. We
+    // would then wait in vain for a response on the direct path, and declare that path silent. So
+    // we ping it, and the pong ends the wait.
     if (this.#hasUsedBothPaths && this.#pendingPing === undefined) {
       this.#isPingDue = this.#awaitingSinceMs !== undefined
     }
@@ -312,7 +328,8 @@ export class PathHealth {
 
   /** Handles a pong. Returns the round-trip time if the pong matches an outstanding ping. */
   ponged(path: PathName, token: number, nowMs: number): number | undefined {
-    // Any other pong answers a ping with which `PathChoice` compares the paths.
+    // Two kinds of ping are in use: our own liveness pings, and those with which `PathChoice`
+    // compares the two paths. A pong that does not answer our last ping is passed on to it.
     const answersOwnPing = path === 'webrtc' && token === this.#pingToken
     if (!answersOwnPing) {
       const roundTripMs = this.#choice.ponged(path, token, nowMs)
@@ -342,7 +359,8 @@ export class PathHealth {
       this.#state = { kind: 'alive', sinceMs: nowMs }
     }
 
-    // Streams measure the silence from the first unanswered frame, across changes of state.
+    // `keepsStreams` needs to know how long we have gone without a response. `#awaitingSinceMs` is
+    // cleared when the path goes silent, so we copy it into a field that only a response clears.
     this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#awaitingSinceMs
 
     const wasWorking = state.kind === 'alive' || state.kind === 'proving'
@@ -355,7 +373,8 @@ export class PathHealth {
     this.#state = { kind: 'silent' }
     this.#awaitingSinceMs = undefined
 
-    // A path that fails its probation has been reported already.
+    // We return false if the path was still on probation, because its earlier silence has already
+    // been reported.
     return state.kind === 'alive'
   }
 
@@ -397,8 +416,8 @@ export class PathHealth {
   }
 
   /**
-   * A path without a relay is never idle, because it is then our only evidence that the peer is
-   * still there.
+   * Decides whether the path is idle, in which case it is pinged less often. It is never idle while
+   * the relay is down, because it is then our only evidence that the peer is still there.
    */
   #updateIdle(isRelayUp: boolean, nowMs: number): void {
     const needsWatching = this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX
@@ -476,7 +495,10 @@ export class PathHealth {
     return unpackDatagram(bytes, this.#currentRepeater())
   }
 
-  /** Follows the setting, which may change while the path is open. */
+  /**
+   * Returns the repeater, creating or dropping it first if the application has changed the setting
+   * while the path is open.
+   */
   #currentRepeater(): Repeater | undefined {
     const createRepeater = this.#settings.repeater
     if (createRepeater === undefined) {
@@ -509,7 +531,9 @@ export class PathHealth {
 
     this.#hasUsedBothPaths = true
 
-    // Walk back to the last fragment that has already been sent twice.
+    // Collect fragments from the newest backwards, and stop at one that has already been sent
+    // twice. We pass `retransmit` the original path and time, so that it only marks each one as
+    // resent.
     const copies: LinkDataFrame[] = []
     for (let index = inFlight.length - 1; index >= 0; index--) {
       const fragment = inFlight.at(index)

@@ -1,9 +1,10 @@
 // The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops
 // duplicates.
 //
-// On lanes that carry application messages, the host accepts or rejects each message. We call that
-// decision its *verdict*. A message is not acknowledged until it has a verdict, and the
-// acknowledgement lists the messages that were rejected.
+// The *host* is the code that runs the link (machine.ts). On lanes that carry application messages,
+// it accepts or rejects each message. We call that decision its *verdict*. A message is not
+// acknowledged until it has a verdict, and the acknowledgement lists the messages that were
+// rejected.
 //
 // A *lane* is one ordered sequence of messages within a link. Each frame carries the sender's
 // `base`: the sequence number of its oldest unacknowledged fragment.
@@ -37,8 +38,9 @@ const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 const REJECTIONS_MAX = 1_024
 
 /**
- * The bytes that the application has not consumed yet. The count is not reset between epochs,
- * because a peer could otherwise bypass flow control by starting a new epoch.
+ * The bytes that the application has not consumed yet. The link keeps this count when the peer
+ * restarts its numbering (a new *epoch*), because the peer could otherwise bypass flow control by
+ * doing so.
  */
 export interface UnreadBytes {
   bytes: number
@@ -91,7 +93,10 @@ export class ReceivingLane {
     this.#needsVerdicts = needsVerdicts
   }
 
-  /** Covers everything up to the first message without a verdict, as far as its rejections fit. */
+  /**
+   * The acknowledgement to send now. It stops before the first message that has no verdict yet, or
+   * earlier if there are more rejections than one acknowledgement can list.
+   */
   get acknowledgement(): Acknowledgement {
     const [firstUndecided] = this.#undecided
     const decidedUntil = firstUndecided ?? this.#next

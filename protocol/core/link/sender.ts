@@ -3,7 +3,11 @@
 //
 // A *lane* is one ordered sequence of messages within a link. It sends on one *path* at a time, the
 // direct connection or the relay. Each frame carries the link's `epoch`, by which the receiver
-// notices that we have restarted. The host can narrow the window with `bytesMax`.
+// notices that we have restarted.
+//
+// After every input, the link (machine.ts) calls `moveTo` with the current path, then `resend` for
+// retransmissions, and then `next` for new fragments. Each takes `bytesMax`, a limit on
+// unacknowledged bytes that applies in addition to the receiver's window.
 
 import type { DropReason } from '../base/drops.ts'
 import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
@@ -24,16 +28,18 @@ import {
  */
 const RESEND_FRAGMENTS = 8
 /**
- * A lane is unanswered once its timeouts add up to this without any progress. From the shortest
- * timeout, that takes four of them, or 7.5 s. A single timeout is never enough, because nothing has
- * been resent during it.
+ * A lane counts as *unanswered* when its consecutive retransmission timeouts add up to this, which
+ * suggests that the peer cannot read our frames. Starting from the shortest timeout, that takes
+ * four timeouts, or 7.5 s. A single timeout never counts, however long it is, because nothing has
+ * been resent yet when it expires.
  */
 const UNANSWERED_MS = 7_000
 
 /**
- * Returns true if a fragment of this size may be sent now. After it has returned false, its owner
- * must wake the link when the answer changes. A message that is held back stays in its queue, so
- * its order, timeout and cancellation work as usual.
+ * Lets the sender of a message hold back its fragments, for example to limit its rate. It returns
+ * true if a fragment of this size may be sent now. After it has returned false, its owner must wake
+ * the link when the answer changes. A message that is held back stays in its queue, so its order,
+ * timeout and cancellation work as usual.
  */
 export type Gate = (bytes: number) => boolean
 
@@ -245,8 +251,9 @@ export class SendingLane {
   }
 
   /**
-   * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it,
-   * a slow path would retransmit every fragment.
+   * Sets the retransmission timeout from a round-trip sample, if there is one. An acknowledgement
+   * without a valid sample leaves the timeout as it is. If it reset the timeout, a slow path would
+   * keep timing out, and would retransmit every fragment.
    */
   measured(roundTripMs: number | undefined): void {
     if (roundTripMs !== undefined) {
@@ -293,8 +300,9 @@ export class SendingLane {
     recovery.isDue = false
     recovery.resentUntil += frames.length
 
-    // In a small window, each acknowledgement ends exactly at `resentUntil`, so recovery would go
-    // on and send every new fragment twice.
+    // Recovery normally ends when an acknowledgement goes beyond what we have resent. With a small
+    // window that never happens, because each batch resends everything in flight. Recovery would
+    // then go on and send every new fragment twice, so we end it here.
     const isSmallWindow = bytesMax < LINK_WINDOW_BYTES
     const hasResentAll = recovery.resentUntil === this.#nextSeq
     if (isSmallWindow && hasResentAll) {
@@ -349,8 +357,9 @@ export class SendingLane {
   }
 
   /**
-   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather
-   * than lost. Resending the data would only make that queue longer.
+   * The retransmission timeout to use now. Stream data on the direct path always gets the longest
+   * one. A data channel is reliable, so overdue data is almost always stuck in a queue rather than
+   * lost, and resending it would only make that queue longer.
    */
   get #timeoutMs(): number {
     return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs

@@ -1,9 +1,11 @@
 // Chooses a room's host: the member that has been connected to the edge for the longest time.
 //
-// The edge gives each connected member a unique `connectedAtMs`, which is later than any before it,
-// also across restarts. The host's value is its *term*. Members therefore agree on the host without
-// exchanging a message, and a member that the edge has lost returns as the newest one. The choice
-// is made here rather than at the edge, which cannot tell who knows a room's password.
+// The *host* here is the member that the application sees as the room's leader. The edge gives each
+// connected member a unique `connectedAtMs`, which is later than any before it, also across
+// restarts. The host's value is its *term*. Members therefore agree on the host without exchanging
+// a message, and a member that the edge has lost returns as the newest one. The choice is made in
+// each client (client/core/room/self-and-host.ts), because the edge cannot tell who knows a room's
+// password.
 //
 // Invariants
 // 1. The host changes only when the edge has lost its socket, when it leaves, or after a restart.

@@ -50,8 +50,9 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
 }
 
 /**
- * A group also sends each member its own origin, in a roster entry with an all-zero session that no
- * endpoint can have.
+ * A member needs to know its own origin too, but a roster normally lists only the others. A group
+ * therefore adds this copy of the member's entry, marked by an all-zero session that no endpoint
+ * can have.
  */
 export function ownEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }

@@ -1,6 +1,7 @@
-// Multiplexes the byte streams of one link over its `streams` lane. The lane provides reliability
-// and order, and this machine adds flow control per stream and fair scheduling between streams,
-// much as QUIC does.
+// Multiplexes the byte streams of one link over its `streams` *lane*, one of the link's reliable
+// and ordered message sequences. This machine adds flow control per stream and fair scheduling
+// between streams, much as QUIC does. client/core/streams/link-streams.ts feeds it the
+// application's calls and the peer's messages, and performs its effects.
 //
 // Each side has a random instance number. When the peer's number changes, we know that the peer has
 // restarted and lost its streams. stream.ts holds the state of one stream, and message-builder.ts
@@ -169,12 +170,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return Number.NEGATIVE_INFINITY
     }
 
-    // While the stream has something on its way, any acknowledgement on the lane is progress.
+    // If the stream has frames queued or in flight, it may be waiting behind our other streams, so
+    // any acknowledgement on the lane counts as its progress.
     const isInOurQueue =
       stream.canSend || stream.openDue !== undefined || stream.unsettledMessages > 0
     const sentAtMs = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
 
-    // While it waits for data, an `accept` or a `confirm`, so is any full message from the peer.
+    // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
+    // other streams. Any full-sized message from the peer then counts as its progress too.
     const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
     return isInTheirQueue ? Math.max(sentAtMs, this.#peerBusyAtMs) : sentAtMs
   }
@@ -572,7 +575,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       const mayCoalesce =
         this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
 
-      // After we have abandoned all streams, the peer may have restarted under a new number.
+      // After we have abandoned all streams, the peer may have restarted under a new number. Until
+      // we hear from it again, we therefore address our messages to any instance.
       const knownPeer = this.#isPeerActive ? this.#peerInstance : undefined
       const options = { mayCoalesce, allowsEmpty: this.#mustSendInstance }
       const built = this.#builder.next(this.#instance, knownPeer ?? ANY_INSTANCE, options)

@@ -9,6 +9,7 @@
 //
 // An *epoch* lasts from one rotation of the keys to the next. The *roster* is the signed list of
 // members, and has a *slot* for each. An *envelope* holds an epoch's keys, encrypted for one slot.
+// A *live* edit is relayed to the other clients at once, before it is stored.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
@@ -114,8 +115,9 @@ export async function memberRecord(suite: Suite, member: MemberKeys): Promise<Me
 type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
 
 /**
- * `previous` is the hash of the roster entry before the one that holds the envelope, so it
- * identifies the document and the epoch.
+ * Returns the HPKE context that binds an envelope to its recipient, the recipient's role and its
+ * place in the roster. `previous` is the hash of the roster entry before the one that holds the
+ * envelope, so it identifies the document and the epoch.
  */
 function envelopeContext({ id, role }: Recipient, previous: Uint8Array) {
   const roleCode = Uint8Array.of(ROLES.indexOf(role))
@@ -132,8 +134,8 @@ export class EpochKeys {
    */
   readonly #roleKey: Uint8Array
   /**
-   * This is the role for which the keys were issued. The roster's role changes first, and may be
-   * another one for a moment.
+   * True if these keys were issued to a writer or an admin. When a member's role changes, the
+   * roster shows the new role before the new keys are opened, so the two can differ for a moment.
    */
   readonly #isWriter: boolean
   readonly #cipher: AeadKey
@@ -219,7 +221,8 @@ export class EpochKeys {
       return undefined
     }
 
-    // A writer checks the MAC, which is a tag over the edit with an empty ciphertext.
+    // A writer checks the MAC. That is an AEAD tag over an empty plaintext, with the edit as its
+    // associated data.
     if (this.#isWriter) {
       const macKey = await this.#mac()
       const opened = await macKey.open(sealed.slice(0, SIZES.nonce), update, mac)
@@ -295,7 +298,9 @@ async function openSecret(
     return undefined
   }
 
-  // An admin who adds a member directly encrypts for the key that its identity has published.
+  // Normally the envelope is encrypted for the key that we derive for this document. An admin who
+  // adds us directly cannot know that key, and uses the one that our identity has published
+  // instead.
   const own = await deriveSealingKeys(suite, member)
   const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
   if (keys === undefined) {

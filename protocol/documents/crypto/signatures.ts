@@ -1,4 +1,6 @@
-// Hashes, signs and verifies the entries of one document.
+// Hashes, signs and verifies the entries of one document: both its roster entries, and the edits
+// and checkpoints in its log. The client and the edge use the same checks. roster.ts decides what a
+// signer is allowed to do, and this file checks that the signer really signed it.
 //
 // The *roster* is the document's signed list of members, and has a *slot* for each. An *envelope*
 // holds the document's keys, encrypted for one slot. A *run* is a series of roster entries by one
@@ -141,7 +143,7 @@ export class EntrySignatures {
       return entry.signature.length === 0 && isCoveredBy(entry, next)
     })
 
-    // The first entry of a roster brings its own signer.
+    // The signer of a `create` entry is not in the roster yet, so we take its key from the entry.
     const signer =
       first.kind === 'create' ? this.#roster.check(first)?.added : this.#roster.signerOf(first)
 
@@ -189,7 +191,8 @@ export class EntrySignatures {
       return undefined
     }
 
-    // An entry may come without its envelopes, but not with others than it has signed.
+    // An entry's signature covers only the hash of its envelopes, so they may be left out. If they
+    // are present, they must match that hash.
     const { added, rotation, proof = NO_BYTES } = change
     const locations = added?.envelope ? [added.envelope] : [...(rotation?.envelopes.values() ?? [])]
     if (entry.envelopes.length > 0 && !(await this.#hasEnvelopes(entry, locations))) {
@@ -238,7 +241,8 @@ export class EntrySignatures {
   /**
    * Resolves to true if the identity has signed this sealing key, now or for an earlier slot.
    * Otherwise an admin could list a key of its own under another member's id, and would still get
-   * every new key after its removal. Nobody but the admin signs an invitation's keys.
+   * every new key after its removal. An invitation does not count as an earlier slot, because
+   * nobody but the admin vouches for its keys.
    */
   async #ownsSealingKey(
     { id, signingKey, sealingKey }: MemberRecord,

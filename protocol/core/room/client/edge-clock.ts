@@ -1,9 +1,10 @@
 // Estimates the room's clock, so that all members can use the same time.
 //
-// The room puts its time into each welcome and each answer to a sweep. Such a timestamp is late by
-// the time that it spent on the network, so the best of the recent ones is the one that gives the
-// latest estimate. We add half of the shortest round trip to it. The remaining error is half the
-// difference between the latencies of the two directions.
+// The room puts its time into each welcome and each answer to a sweep. By the time that such a
+// timestamp arrives, it is behind by its network delay. Of the recent timestamps, the one that is
+// furthest ahead of our own clock had the shortest delay, so we use that one, and add half of the
+// shortest round trip. The remaining error is half the difference between the latencies of the two
+// directions.
 //
 // A *welcome* is the room's first frame on a new socket. A *sweep* is a frame that we sometimes
 // send in place of a ping.
@@ -44,7 +45,10 @@ export class EdgeClock {
     }
   }
 
-  /** Never goes backwards: after a correction, it stands still until the estimate catches up. */
+  /**
+   * Returns the estimated time in the room. The result never goes backwards: after a downward
+   * correction, it stands still until the estimate catches up.
+   */
   read(nowMs: number): number {
     const bestOffsetMs = Math.max(...this.#offsetsMs)
     const oneWayMs = (this.#roundTripMs ?? 0) / 2

@@ -1,8 +1,9 @@
 // The configuration, inputs and effects of the client's side of a room (machine.ts).
 //
-// The host owns the WebSocket, and identifies each one by a number. Members are identified by their
-// connection ids. The room's *log* is its numbered sequence of joins, leaves and reliable frames,
-// and its *roster* is the list of its members.
+// The *host* is the code that runs the machine (client/core/room/room-connection.ts). It owns the
+// WebSockets, and identifies each one by a number. Members are identified by their connection ids.
+// The room's *log* is its numbered sequence of joins, leaves and reliable frames, and its *roster*
+// is the list of its members. A *pass* is the ticket with which a client opens sockets at the edge.
 
 import type { Random } from '../../base/machine-interface.ts'
 import type { SocketEffect, SocketEnd, SocketInput } from '../../reconnecting-socket/types.ts'
@@ -39,7 +40,10 @@ export type RoomClientInput =
       readonly kind: 'socketMessage'
       readonly socket: number
       readonly bytes: Uint8Array
-      /** Set if the message has waited in a buffer, which must not delay the room's clock. */
+      /**
+       * When the message really arrived, if it has waited in a buffer since. Without this, the wait
+       * would distort our estimate of the room's clock.
+       */
       readonly receivedAtMs?: number | undefined
     }
   /**
@@ -82,8 +86,9 @@ export type RoomClientEffect =
     }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
   /**
-   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted`
-   * is true if the members received our hello.
+   * The client is in the room and has the roster. `again` is true after a reconnect. `greeted` is
+   * true if the room has forwarded our *hello*, the first message of a link's handshake, to the
+   * members.
    */
   | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
   | Exclude<LogEvent, { kind: 'arrived' }>

@@ -1,9 +1,10 @@
-// Reads the room's log, and keeps the roster in step with it.
+// Reads the room's log for the client's machine (machine.ts), and keeps the roster in step with it.
 //
-// A new socket receives a welcome, a replay of the entries that we have missed, and the current
-// roster. `enter` applies all of them at once: first the replay, in order, and then whatever
-// difference to the roster remains. If the replay was complete, that difference is only state, such
-// as who is reconnecting. Afterwards, `read` applies each frame as it arrives.
+// A new socket receives a *welcome* (the room's first frame), a replay of the entries that we have
+// missed, and the current roster. `enter` applies all of them at once: first the replay, in order,
+// and then whatever difference to the roster remains. If the replay was complete, only changes that
+// the log does not record remain, such as who is reconnecting. Afterwards, `read` applies each
+// frame as it arrives.
 //
 // The *log* is the room's numbered sequence of joins, leaves and reliable frames. The *roster* is
 // its list of current members. A restart of the room begins a new log.
@@ -20,7 +21,10 @@ export type LogEntry = { readonly position: number } & (
   | { readonly kind: 'frame'; readonly member: KnownMember; readonly payload: Uint8Array }
   /** One of our own frames, identified by the token with which we appended it. */
   | { readonly kind: 'appended'; readonly token: number }
-  /** Occurs only in a replay: our grace period had ended, or the log is new. */
+  /**
+   * Our own join, which we see only in a replay. The room has admitted us as a new member, because
+   * it had given up waiting for us or has restarted.
+   */
   | { readonly kind: 'ownJoin' }
   /** Someone who is not in the room, but may hold its key, has lost access. */
   | { readonly kind: 'revocation' }
@@ -85,7 +89,8 @@ export class LogReader {
     this.log.position = position
     this.self = { address, joinPosition, connectedAtMs }
 
-    // The current rights come before the welcome, and replace those that the replay has set.
+    // The room sends the members' current rights before the welcome, while the replay can contain
+    // older ones. We therefore apply the current rights after the replay.
     const rights = frames.slice(0, frames.indexOf(welcome)).filter(isAccess)
     const accessChanges = rights.flatMap((frame) => this.roster.setAccess(frame))
 
@@ -124,7 +129,8 @@ export class LogReader {
   #compareLogs(welcome: WelcomeFrame, replayedCount: number): Resumption {
     const isFirstEntry = this.log.id === 0
     if (isFirstEntry) {
-      // If an earlier welcome was lost, we have been a member for longer than we knew.
+      // On a first join, our own join is normally the newest entry. If it is not, the room admitted
+      // us on an earlier socket whose welcome never arrived, and we have missed the entries since.
       return { log: 'first', hasGap: welcome.position > welcome.joinPosition }
     }
 
@@ -163,7 +169,11 @@ export class LogReader {
     })
   }
 
-  /** If the log has lost the join of a frame's sender, the roster may still identify the sender. */
+  /**
+   * A replayed frame can come from a member that we do not know, because the log has evicted that
+   * member's join. If the current roster lists a member that had this address before the frame was
+   * logged, it must be the sender, so we add it now.
+   */
   #recoverSender(frame: FrameOf<'logged'>, listed: RosterMember | undefined): RosterChange[] {
     const isSender = listed !== undefined && listed.joinPosition < frame.position
     if (!isSender || this.#isOwn(listed)) {

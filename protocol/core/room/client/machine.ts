@@ -6,6 +6,9 @@
 // member that loses its socket keeps its place for a *grace period*. The room has no timers, so
 // members send it *sweeps*: frames that prompt it to remove those that are gone.
 //
+// The machine does no I/O. Its *host* (client/core/room/room-connection.ts) owns the WebSocket,
+// feeds it inputs, and performs its effects (host-interface.ts).
+//
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
 // 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
@@ -59,16 +62,21 @@ const RETRY_AFTER_MAX_MS = 60_000
 /** Minimum interval between the sweeps that we send because a grace period has ended. */
 const GRACE_SWEEP_INTERVAL_MS = 1_000
 /**
- * After this many consecutive sockets have broken between the welcome and the end of the roster, we
- * ask for no replay. It may be more than our connection can download within the join timeout.
+ * A new socket normally gets a *replay* of the log entries that we have missed, which may be more
+ * than a slow connection can download within the join timeout. Once this many sockets in a row have
+ * broken between the welcome and the end of the roster, we therefore ask for no replay.
  */
 const UNFINISHED_REPLAYS_MAX = 2
-/** After a restart, this many of the first members to return report whom they still await. */
+/**
+ * A room that has restarted has forgotten its members. The first few members to return act as
+ * *witnesses*, and tell it who else was there. This is their number.
+ */
 const WITNESSES = 3
 /**
- * A frame sent within this time after a message from the room is usually an acknowledgement, which
- * gets no response. The socket has just proved to be alive, so we skip the early ping. Sending that
- * ping would double the cost of receiving a message.
+ * The socket normally pings soon after we send, to notice a dead connection early. We skip that
+ * ping for a frame that is sent within this time after a message from the room. Such a frame is
+ * usually an acknowledgement, the socket has just proved to be alive, and the ping would double the
+ * cost of receiving a message.
  */
 const REPLY_MS = 100
 
@@ -92,7 +100,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** How many sockets in a row broke between the welcome and the end of the roster. */
   #unfinishedReplays = 0
   /**
-   * The highest `connectedAtMs` that we have seen. After a restart, the room continues above it.
+   * The highest `connectedAtMs` (or *term*) that we have seen. Clients elect the room's host by
+   * these values, so they must keep increasing. We send this one in each join, so that a room which
+   * has restarted can continue above it.
    */
   #highestTerm = 0
   /** When the grace period of each reconnecting member ends, by its address. */
@@ -292,7 +302,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
-  /** Returns the part of the join from which the room continues our membership. */
+  /**
+   * Returns the part of the join frame that lets the room continue our membership: which log we
+   * have read and how far, and our credentials. A `logId` of 0 asks for no replay.
+   */
   #describeMembership(): NonNullable<JoinFrame['stay']> {
     const wantsReplay =
       !this.#config.dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
@@ -340,7 +353,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#flush(nowMs)
   }
 
-  /** Prompts the room, which has no timer, to announce the leave on time. */
+  /**
+   * Called when a reconnecting member's grace period has ended. The room has no timer to notice
+   * that, so we send a sweep, which makes it announce the member's leave on time.
+   */
   #sweepAfterGracePeriod(nowMs: number): void {
     this.#graceSweptAtMs = nowMs
 
@@ -374,7 +390,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * a ping, a sweep bypasses the send queue, which leaves enough of the rate limit unused for that.
    */
   #sweepInsteadOfPing(socket: number): boolean {
-    // While a ping is unanswered we always sweep, because the send window cannot tell pongs apart.
+    // The send window cannot tell pongs apart, so only one ping may be unanswered at a time. A
+    // sweep has its own answer, so we always use one while we are waiting for a pong.
     const shouldSweep = this.#isOurTurnToSweep() || this.#window.awaitsPong || this.#needsClockSync
     if (!shouldSweep) {
       return false
@@ -554,7 +571,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const knownBefore = this.roster.size
     this.#emitEvents(this.#reader.enter(welcome, frames, nowMs))
 
-    // After a restart, the room replays its new log only to endpoints that some member has named.
+    // After a restart, the room replays its new log to a returning member only if another member
+    // confirms that it was there before. If we are among the first to return, we therefore list the
+    // members that have not returned yet.
     const awaited = this.roster.awaited()
     const returnedCount = knownBefore - awaited.length
     const isWitness = awaited.length > 0 && returnedCount < WITNESSES
@@ -564,7 +583,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
 
-    // The roster does not say when a member lost its socket, so we assume that it just did.
+    // The roster does not say when a reconnecting member lost its socket, so we assume that its
+    // grace period begins now. Members that have not returned since a restart have a timer of their
+    // own.
     for (const { address, attendance, joinPosition } of this.roster.members()) {
       const isInCurrentLog = joinPosition > 0
       if (attendance === 'absent' && isInCurrentLog) {

@@ -2,10 +2,11 @@
 // does not change while our own socket is lost.
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
-// former member has not returned. We keep such members for one grace period, and then remove them.
+// former member has not returned. We call such members *awaited*. We keep them for one *grace
+// period*, the time that a member has to reconnect, and then remove them.
 //
-// Members that we keep in this way are called *awaited*. The *log* is the room's numbered sequence
-// of joins and leaves, and a restart begins a new one.
+// The *log* is the room's numbered sequence of joins and leaves, and a restart begins a new one.
+// log-reader.ts applies it to this roster, whose methods return the changes that they have made.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -145,7 +146,8 @@ export class Roster {
       return this.#update(known, entry)
     }
 
-    // The endpoint has left and joined again, and its new rights have already arrived.
+    // The same session has new credentials, so the endpoint has left and joined again. Its new
+    // rights have already arrived, and `#depart` would delete them, so we put them back.
     const access = this.access.get(connectionId)
     const departure = this.#depart(known, 'left')
 
@@ -165,7 +167,10 @@ export class Roster {
     return [...departures, ...entries.flatMap((entry) => this.#reconcileEntry(entry))]
   }
 
-  /** A member that the replay has already brought up to date can differ only in its metadata. */
+  /**
+   * Applies one entry of the edge's list. If the replayed log has already brought the member up to
+   * date, only its metadata can differ, and we do not report it as having returned.
+   */
   #reconcileEntry(entry: RosterMember): RosterChange[] {
     const known = this.at(entry.address)
     const isUpToDate =

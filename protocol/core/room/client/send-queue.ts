@@ -64,13 +64,17 @@ export class SendQueue {
   /** Relayed frames and appends. */
   readonly #relayed = new Queue<Uint8Array>()
   readonly #unreliable = new Queue<Uint8Array>()
-  /** True if the last message had metadata and no relayed frames, which therefore go first now. */
+  /**
+   * True if the last message had metadata but no relayed frames. Relayed frames then go before
+   * metadata in the next message, so that they cannot starve.
+   */
   #isRelayedOverdue = false
   #bytes = 0
   /** The memory that the relayed frames count against `WAITING_BYTES_MAX`. */
   #relayedCost = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
+  /** The state of the two token buckets: when each will be full again (token-bucket.ts). */
   #tokensPaidUntilMs = FULL
   #bytesPaidUntilMs = FULL
   /** Nothing is sent before this time, because of a rate limit. */

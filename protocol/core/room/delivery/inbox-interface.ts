@@ -2,7 +2,7 @@
 //
 // A message for the whole room arrives as a *copy* over its sender's link, as a *frame* in the
 // room's log, or both. A *placeholder* is a frame without content, which tells us to wait for the
-// copy. `Message` is the host's type for the content, which the inbox never looks into.
+// copy. `Message` is the caller's type for the content, which the inbox never looks into.
 
 import type { Position, Recipient } from './messages.ts'
 
@@ -15,9 +15,15 @@ interface FramePosition {
 
 export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
-  /** The number of the sender's previous frame. Equal to `number` if this message is lost. */
+  /**
+   * The number of the sender's previous frame. If it equals `number`, the sender is reporting that
+   * this message is lost.
+   */
   readonly previous: number
-  /** The members that must wait for their copy, or that may lack the lost message. */
+  /**
+   * The members that must wait for their copy over the link. If the message is lost, these are the
+   * members that may lack it.
+   */
   readonly byLink: readonly Recipient[]
   /** Undefined if the frame is a placeholder. */
   readonly message: Message | undefined
@@ -34,7 +40,10 @@ export interface ReceivedByLink<Message> {
 /** A frame whose key we do not have. */
 export interface UnreadableFrame extends FramePosition {
   readonly kind: 'unreadable'
-  /** False if the frame was sealed before its sender saw us join. */
+  /**
+   * False if the sender encrypted the frame before it saw us join, so that the frame was not meant
+   * for us.
+   */
   readonly isForUs: boolean
 }
 
@@ -55,8 +64,8 @@ export type InboxInput<Message> =
   /** We could not read a part of the log. The host reports that loss itself. */
   | { readonly kind: 'logGap' }
   /**
-   * Nothing more will arrive from the sender. If we have blocked it, what it sends until it
-   * reappears does not count as lost.
+   * Nothing more will arrive from the sender, because it has left or we have blocked it. The
+   * messages that we skip while it is blocked are not reported as lost.
    */
   | { readonly kind: 'removed'; readonly sender: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */
@@ -65,8 +74,9 @@ export type InboxInput<Message> =
 
 export type InboxEffect<Message> =
   /**
-   * A `repeat` has been delivered or reported as missed before. A message to us alone is
-   * `overtaken` if we had stopped waiting for it, and delivering it now would break the order.
+   * What to do with a message. A `repeat` has been delivered or reported as missed before. A
+   * message to us alone is `overtaken` if a later message has already been delivered, so that
+   * delivering it now would break the order.
    */
   | { readonly kind: 'deliver' | 'repeat' | 'overtaken'; readonly message: Message }
   /** At least one of the sender's messages to us is lost. */

@@ -1,6 +1,7 @@
-// The receiving half of message delivery in a room (README.md). It merges what arrives over links
-// with what arrives through the log, puts each sender's reliable messages in order, drops repeats,
-// and reports losses. It sends nothing.
+// The receiving half of message delivery in a room (README.md), which is run by
+// client/core/room/message-delivery.ts. It merges what arrives over links with what arrives through
+// the room's *log*, the numbered sequence of frames that the edge forwards to all members. It puts
+// each sender's reliable messages in order, drops repeats, and reports losses. It sends nothing.
 //
 // A sender numbers its *room-wide* messages, separately for each priority. Such a message arrives
 // as a *copy* over the link, as a *frame* in the log, or both. An *addressed* message is for us
@@ -225,14 +226,16 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const wasSkipped = number >= stream.skipped.from && number <= stream.skipped.through
 
     if (stream.start !== 'known') {
-      // This is the first frame that we see, so the earlier numbers are from before our join. A
-      // lost message that was meant for us must not be skipped like those.
+      // This is the first frame that we see, so the earlier numbers are from before our join, and
+      // we skip them. A loss report has its own number as `previous`. If it names us, we skip only
+      // up to the number before it, so that the loss is still reported.
       const through = isLost && namesUs ? number - 1 : previous
       stream.skipped = { from: stream.next, through }
       stream.next = Math.max(stream.next, through + 1)
       stream.start = 'known'
     } else if (wasSkipped) {
-      // The edge dropped this frame at first, and we took its successor for the first one.
+      // We had skipped this number as being from before our join. In fact the edge had dropped the
+      // frame, and its sender has now appended it again. It is too late to deliver it in order.
       stream.skipped = { from: 0, through: 0 }
       this.#reportLoss(stream)
     }
@@ -259,7 +262,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /** If a message has arrived both ways, the copy from the link is the one that is kept. */
+  /**
+   * Adds a message to those that wait in its stream. If it has arrived both over the link and
+   * through the log, we keep the copy from the link, and report the other as a repeat.
+   */
   #addWaiting(
     stream: IncomingStream<Message>,
     arrival: Omit<WaitingMessage<Message>, 'arrivedAtMs'>,
@@ -316,6 +322,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (let head = stream.head; head !== undefined; head = stream.head) {
       const isRepeat = head.number < stream.next
       const lacksPredecessor = head.previous >= stream.next
+      // The frame has told us to wait for the copy, and the link has not reached that number yet.
       const isCopyComing = head.source === 'awaited' && stream.highestByLink < head.number
       if (!isRepeat && (lacksPredecessor || isCopyComing)) {
         break
@@ -391,8 +398,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const { head } = stream
     const waitsOnlyForCopy = head?.source === 'awaited' && head.previous < stream.next
     if (waitsOnlyForCopy) {
-      // A placeholder can stand for a message of many megabytes, which takes long to arrive. But
-      // around a gap in the log, its sender may have seen us leave, and have dropped our copy.
+      // A placeholder can stand for a message of many megabytes, so we normally wait as long as the
+      // link would keep trying. If we have recently missed a part of the log, however, the sender
+      // may have seen us leave and dropped our copy, so we use the shorter wait.
       const isPlaceholder = head.message === undefined
       const mayBeDropped = sinceMs < this.#gapAtMs + LATE_WAIT_MS
       return isPlaceholder && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
@@ -414,7 +422,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #expire(): void {
-    // A stream that stops at another gap is added to the map anew, so the loop returns to it.
+    // If a stream stops at another gap after `#skipGap`, it is added to the end of the map again,
+    // so this loop visits it once more.
     for (const [stream, sinceMs] of this.#stuck) {
       if (sinceMs + this.#maxWaitMs(stream, sinceMs) > this.#nowMs) {
         continue
@@ -446,7 +455,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#reportLoss(stream)
       stream.next = missingThrough + 1
     } else {
-      // The copies of the later frames would follow on the same link, so we give up on all of them.
+      // We stop waiting for the copy. The copies of the later frames would come after it on the
+      // same link, so we stop waiting for those too, by treating the link as having passed all of
+      // them.
       for (const number of stream.waitingByNumber.keys()) {
         stream.highestByLink = Math.max(stream.highestByLink, number)
       }

@@ -32,17 +32,24 @@ export class IncomingStream<Message> {
   /** The number of the next room-wide message. */
   next = 1
   /**
-   * Whether we know at which number the sender's messages to us start. It is `unknown` until the
-   * first message after our join, and `anywhere` while we have blocked the sender.
+   * Whether we know the number of the sender's first message that is meant for us. It is `unknown`
+   * until the first message after our join. It is `anywhere` after we have blocked the sender,
+   * which means that the stream resumes at whichever message comes next, and reports no loss.
    */
   start: 'known' | 'unknown' | 'anywhere' = 'unknown'
   /** The numbers that we skipped because the first frame that we saw came after them. */
   skipped = { from: 0, through: 0 }
   /** The number of the last room-wide message that was given to the application. */
   lastDelivered = 0
-  /** The highest number that the link has mentioned. No copy up to it is still on its way. */
+  /**
+   * The highest number that a message on the link has had or followed. A link preserves order, so
+   * no copy up to this number is still on its way.
+   */
   highestByLink = 0
-  /** How many gaps the log had had when it last gave us a frame of this stream. */
+  /**
+   * The inbox's count of gaps in the log, as it was when this stream's last frame arrived. If the
+   * count has grown since, the log may have lost a frame of this stream.
+   */
   logGaps = 0
   readonly addressed = new Queue<AddressedMessage<Message>>()
   readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()

@@ -1,8 +1,9 @@
 // The information that a sender attaches to its messages in a room, so that receivers can put them
 // in order. README.md explains the protocol.
 //
-// On a link, a position is a CBOR array that precedes the application's message. In the room's log,
-// the stream and the number are in the signed header of the frame, and the rest is its plaintext.
+// This information is called a *position*. On a link, it is a CBOR array that precedes the
+// application's message. In the room's *log*, which the edge forwards to all members, the stream
+// and the number are in the signed header of the frame, and the rest is in its plaintext.
 //
 // A *room-wide* message is for all members. It travels as a *copy* over each member's link, as a
 // *frame* in the log, or both. An *addressed* message is for one member, and always takes the link.

@@ -19,11 +19,17 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /** `stay` differs each time that the member's application joins the room. */
+  /**
+   * A member has joined. `stay` identifies this membership, and differs each time that the member's
+   * application joins the room.
+   */
   | { readonly kind: 'added'; readonly member: string; readonly stay: string }
   /** `hasTimedOut` is true if the member did not reconnect in time. */
   | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
-  /** Whether the room has members that we have blocked. They hold the room key too. */
+  /**
+   * Whether the room has members that we have blocked. They hold the room key too, and so could
+   * read whatever we put into the log.
+   */
   | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
   /** Whether our socket is in the room. */
   | { readonly kind: 'online'; readonly isOnline: boolean }
@@ -35,7 +41,10 @@ export type OutboxInput =
   | { readonly kind: 'appended'; readonly append: number }
   /** The edge has dropped something that we sent. */
   | { readonly kind: 'throttled' }
-  /** We are about to leave, so members cannot count on our links any longer. */
+  /**
+   * We are about to leave the room. Our links will close, so any message that a member still lacks
+   * must go to the log now.
+   */
   | { readonly kind: 'closing' }
   | { readonly kind: 'wake' }
 
@@ -52,7 +61,7 @@ export interface SealRequest extends LoggedMessage {
   readonly append: number
   readonly stream: number
   readonly number: number
-  /** True if no former member may be able to read the frame. */
+  /** True if the frame must be encrypted under a key that no former member holds. */
   readonly withoutFormerMembers: boolean
   /** True for the first frame since we entered the room, which should carry our presence. */
   readonly isIntroduction: boolean

@@ -1,5 +1,6 @@
-// What a room's outbox (outbox.ts) remembers about its messages and their recipients, and the part
-// of that which it hands over to its successor when we leave the room and join it again.
+// The data that a room's outbox (outbox.ts) keeps about its messages and their recipients, with
+// some queries on it. The last section defines the *handover*: the part of this data that is passed
+// to the next outbox when we leave the room and join it again.
 //
 // A *room-wide* message reaches a member as a *copy* over its link, or as a *frame* in the room's
 // log. A frame without content is a *placeholder*, which tells members to wait for their copies. An
@@ -78,11 +79,14 @@ export interface RetainedMessage extends SendRequest {
   /** The members that were sent a copy and have not answered it. */
   readonly unanswered: Map<OutboxMember, 'pending' | 'failed'>
   /**
-   * The members to which an earlier addressed message was still on its way, each with that
-   * message's serial number. This message must not overtake it.
+   * The members to which an earlier addressed message was still on its way when this one was sent,
+   * each with that message's serial number. This message must not overtake the addressed one.
    */
   readonly blockers: ReadonlyMap<OutboxMember, number>
-  /** The number of the frame before this one in the log. The first attempt to append fixes it. */
+  /**
+   * The number of the frame before this one in the log. It is set by the first attempt to append
+   * the message, and later attempts reuse it.
+   */
   previous?: number
   /** The id of the current attempt to append it. */
   append?: number | undefined
@@ -182,7 +186,10 @@ export function newHandover(count: number): Handover {
   }
 }
 
-/** The next outbox cannot follow our copies, so they count as failed and are due for the log. */
+/**
+ * Copies a stream's state for the next outbox. That outbox will not learn the outcomes of our
+ * copies, so we mark them all as failed, and all retained messages as due for the log.
+ */
 export function copyForHandover({ count, lastLogged, retained }: OutgoingStream): OutgoingStream {
   const copies = new Map<number, RetainedMessage>()
 

@@ -1,5 +1,7 @@
-// The sending half of message delivery in a room (README.md). It numbers our reliable messages,
-// sends them over links or through the room's log, and decides when a room-wide send has succeeded.
+// The sending half of message delivery in a room (README.md), which is run by
+// client/core/room/message-delivery.ts. It numbers our reliable messages, and sends them over links
+// or through the room's *log*, the numbered sequence of frames that the edge forwards to all
+// members. It also decides when a *room-wide* send, which is one to all members, has succeeded.
 //
 // A room-wide message reaches a member as a *copy* over its link, or as a *frame* in the log. Small
 // rooms use copies and fall back to the log, while large rooms use the log from the start. A frame
@@ -59,13 +61,15 @@ export const UNCONFIRMED_MAX = 256
 /** If a member acknowledges nothing for this long, the copies that it lacks go to the log too. */
 export const ACKNOWLEDGE_WITHIN_MS = 1_000
 /**
- * A closing room keeps its socket for a second. If a message still has no key after this time, the
- * rest of that second is used to tell the members that they may have missed it.
+ * After `close()`, a room keeps its socket open for a second. If a message is still waiting for a
+ * room key after this time, we use the rest of that second to tell the members that they may have
+ * missed it.
  */
 export const CLOSING_PATIENCE_MS = 900
 /**
- * If more than this waits for a member, the log gets only placeholders. A bulk transfer to a slow
- * member would otherwise be sent twice, and would push everything else out of the log.
+ * If more than this many bytes are unacknowledged on any member's link, the log gets only
+ * placeholders for new copied messages. A bulk transfer to a slow member would otherwise be sent
+ * twice, and would push everything else out of the log.
  */
 const BACKLOG_BYTES_MAX = 256 * KIB
 /** Leaves room in a frame for its other fields, including our presence. */
@@ -74,8 +78,9 @@ const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 1_280
 const APPENDS_MAX = 64
 const APPEND_BYTES_MAX = 128 * KIB
 /**
- * A frame is readable by whoever is in the room when it is sealed. Once its caller has stopped
- * waiting, a message is therefore shown to later members only up to this age.
+ * A frame can be read by whoever is in the room when it is sealed, so a message that is sealed late
+ * could reach members that joined after it was sent. Once its caller has stopped waiting, we accept
+ * that only for messages younger than this.
  */
 const RESEAL_WITHIN_MS = 90_000
 /** Maximum number of retained messages per priority. Dropping one causes a `missed` event. */
@@ -90,25 +95,35 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #inheritedFirstNumbers: Map<string, readonly number[]>
   readonly #members = new Map<string, OutboxMember>()
   /**
-   * Members whose grace period ended while we were offline. If the rest of the replay shows that
-   * they have returned, they still get what we sent in the meantime, because they cannot know that
-   * we addressed it to their previous membership.
+   * Members that the room removed for not reconnecting in time, which we learned while we were not
+   * yet back in the room ourselves. We delay their removal, because the rest of the replayed log
+   * may show that they have joined again. They then still get what we sent in the meantime, since
+   * they could not know that it was meant for their previous membership.
    */
   readonly #timedOut = new Set<string>()
   /** The sends that have a number and no outcome yet, by token. */
   readonly #unsettled = new Map<number, RetainedMessage>()
-  /** How many of them only the edge can confirm. */
+  /**
+   * How many of those sends go through the log instead of as copies, and so wait for the edge's
+   * confirmation.
+   */
   #unconfirmed = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
   #unsent: SendRequest[] = []
-  /** When each member that lacks a copy must have acknowledged something. */
+  /**
+   * For each member with unacknowledged copies, when we stop waiting for its next acknowledgement
+   * and send those messages to the log too.
+   */
   readonly #deadlines = new Map<OutboxMember, number>()
   /** The frames that are being sealed or are on their way to the edge, by their ids. */
   readonly #appends = new Map<number, AppendAttempt>()
   #appendBytes = 0
   /** While we are closing, when we give up on the messages that still have no key. */
   #reportLossesAtMs = NEVER
-  /** False once the socket may close before another loss notice is sent. */
+  /**
+   * False once we have sent our loss notices while closing. The socket may close before we could
+   * send another.
+   */
   #canReportLoss = true
   #lastAppendId = 0
   /** The serial number of the last link message. */
@@ -295,7 +310,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     this.#removeTimedOut()
 
-    // The replay has confirmed the frames that arrived before we lost the socket.
+    // Frames that reached the edge before we lost the socket have been confirmed by the replay of
+    // the log. We append again any that remain unconfirmed.
     this.#restartAppends(() => true)
     this.#isIntroduced = false
     this.#inheritedFirstNumbers.clear()
@@ -362,7 +378,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#unconfirmed++
       stream.dueThrough = message.number
 
-      // The frame could overtake an addressed message, so those members get a copy behind it.
+      // The frame could overtake an addressed message that is still on its way. Its recipient
+      // therefore also gets a copy, which follows that message on the link.
       this.#sendCopies(message, [...blockers.keys()])
     }
   }
@@ -382,7 +399,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendCopies(message: RetainedMessage, members: readonly OutboxMember[]): void {
     const { stream, number, data } = message
 
-    // A message can be large, so the members share its two possible encodings, by `isFirst`.
+    // A message can be large, so we do not encode it for each member. The encoding depends only on
+    // `isFirst`, so there are at most two.
     const encodings = new Map<boolean, Uint8Array>()
 
     for (const member of members) {
@@ -410,8 +428,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    // The message follows our earlier room-wide messages. Copies of those that the log does not
-    // have yet keep it from depending on our connection to the edge.
+    // The member delivers this message only after our earlier room-wide ones. If some of those are
+    // still waiting for the log, the message would be stuck while we are disconnected from the
+    // edge. So we first send the member copies of them.
     const state = memberStream(member, stream)
     const { count, retained } = this.#stream(stream)
     if (state.lastCopied < count) {
@@ -461,7 +480,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const stream = this.#stream(sent.stream)
     const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
 
-    // One acknowledgement is enough, as long as we can still report a loss to the other members.
+    // A room-wide send succeeds with its first acknowledgement, because the other members will
+    // either get the message or be told that they missed it. Late in closing we can no longer tell
+    // them, so the send then succeeds only if nobody else may lack the message.
     const isAcknowledged = outcome === 'delivered'
     if (isAcknowledged && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
       this.#settle(sent.token, 'member')
@@ -480,7 +501,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#recordAnswer(member, sent)
     }
 
-    // Every addressed message carries the alias.
+    // Every addressed message carries the member's alias, so our frames can use that from now on.
     if (isAcknowledged && !sent.isRoomWide) {
       member.knowsAlias = true
     }
@@ -571,7 +592,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  /** Reports the last message of each stream that is not logged, unless its call can still fail. */
+  /**
+   * Called late in closing. For each stream, sends a loss notice for the newest message that is not
+   * on its way to the log. A message whose caller is still waiting is passed over, because that
+   * caller can be told of the failure instead.
+   */
   #reportLosses(): void {
     for (const { retained } of this.#streams) {
       const lost = [...retained.values()].findLast((message) => {
@@ -586,7 +611,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  /** One placeholder is enough for a run of bulky messages whose copies are on their way. */
+  /**
+   * Returns true if the message needs no frame of its own. When several bulky messages in a row
+   * would each get only a placeholder, the last placeholder makes the members wait for all of their
+   * copies.
+   */
   #isCoveredByNext({ retained, dueThrough }: OutgoingStream, message: RetainedMessage): boolean {
     const next = retained.get(message.number + 1)
     const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough

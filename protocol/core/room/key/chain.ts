@@ -1,10 +1,11 @@
-// The keys of one epoch. An epoch begins with a random secret, which goes to its *founders*: the
-// members that are in the room at the time. Each later join advances the key by one *step*, with a
-// one-way function. A member holds the keys from its own step on, and cannot compute earlier ones.
+// The room keys of one *epoch*, which is a series of keys that begins with a random secret. That
+// secret goes to the epoch's *founders*: the members that are in the room at the time. Each later
+// join advances the key by one *step*, with a one-way function. A member holds the keys from its
+// own step on, and cannot compute earlier ones.
 //
 // A *holder* is a member that may have a key: a founder, or a member that was added at some step.
-// Members are identified by their member hashes. Presence has a separate key, which stays the same
-// for the whole epoch.
+// Members are identified by their *member hashes*, which are new for each join. Presence has a
+// separate key, which stays the same for the whole epoch.
 
 import {
   type FrameKey,
@@ -67,7 +68,8 @@ export class KeyChain {
       this.#stepByHolder.set(founder, 0)
     }
 
-    // We lack the keys before the seed's step, but their holders still count towards its hash.
+    // Each key's id depends on a running hash of all its holders. We lack the keys before the
+    // seed's step, but must still add their holders to that hash.
     let holdersHash = firstHoldersHash(tag, this.presence.id, this.listHash)
     for (const member of added.slice(0, step)) {
       holdersHash = nextHoldersHash(holdersHash, member)

@@ -1,10 +1,13 @@
 // Decides which epoch is current, and when we start a new one. An *epoch* is a run of room keys
 // that begins with a fresh random secret. The room needs a new one to shut out former members.
 //
-// There is no leader. When an epoch is due, the members take turns by slot. The member whose turn
-// it is appends a *record* with the new key's id to the log, and the first record wins. The others
-// then fetch its key. An epoch becomes current only through such a record, or as the answer to a
-// newcomer's request.
+// There is no leader. When an epoch is due, the members take turns in the order of their *slots*,
+// small numbers that the edge assigns. The member whose turn it is appends a *record* with the new
+// key's id to the room's log, and the first record wins. The others then fetch its key. An epoch
+// becomes current only through such a record, or as the answer to a newcomer's request.
+//
+// machine.ts reports records and received keys to this class, and calls `advance` for whatever has
+// become due.
 //
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
 // hostile record can delay us but cannot expose our messages.
@@ -151,7 +154,10 @@ export class Epochs {
     this.#mustExcludeOutsiders = true
   }
 
-  /** Notes that a frame was sealed under one of an epoch's keys. */
+  /**
+   * Notes that we have sent or received a frame under one of an epoch's keys. The first use starts
+   * the epoch's time limit.
+   */
   used(epoch: Epoch, patienceMs: number, nowMs: number): void {
     if (epoch.firstUsedAtMs === NEVER) {
       epoch.firstUsedAtMs = nowMs
@@ -191,11 +197,14 @@ export class Epochs {
       return
     }
 
-    // A member must not be able to keep us waiting by replacing its record again and again.
+    // This record may replace one whose key we are still waiting for. We carry over the start of
+    // that wait, because a member could otherwise keep us waiting by announcing one key after
+    // another.
     const replaced = this.#announcement
     const awaitedSinceMs = replaced?.isOverdue === false ? replaced.awaitedSinceMs : NEVER
 
-    // Nor may records push back our turn for ever, once their keys have failed to come.
+    // A winning record normally cancels our own turn to start an epoch. Once several announced keys
+    // have failed to come, we keep our turn, so that records cannot postpone it for ever.
     if (this.#failedAnnouncements < FAILED_ANNOUNCEMENTS_MAX) {
       this.#turn = undefined
     }
@@ -220,7 +229,8 @@ export class Epochs {
       return
     }
 
-    // If the winners' keys keep failing us and we cannot send, we use our own even if it has lost.
+    // Our record has lost if another one won after we created ours. We use our epoch even then if
+    // the winners' keys have repeatedly been missing or useless, and we have no key to send under.
     const isStuck =
       this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX && !this.#store.usable(nowMs)
     if (isStuck || !this.#isSuperseded(pending.seen)) {
@@ -253,7 +263,8 @@ export class Epochs {
     const answersNewcomerFetch = fetch !== undefined && fetch === this.#newcomerFetch
     const wasAwaited = answersNewcomerFetch || isAnnounced
 
-    // We do not trade a key that we may send under for one that is about to end even sooner.
+    // If the new key is already due for replacement, and would expire before the one that we send
+    // under now, we keep the one that we have.
     const usable = this.#store.usable(nowMs)
     const isWorse =
       isExpiring(epoch, nowMs) &&
@@ -348,7 +359,11 @@ export class Epochs {
     }
   }
 
-  /** If we see no need for an epoch, we fetch only a few, so that records cannot flood the room. */
+  /**
+   * Starts to fetch an announced key. Any member can append records, and each one makes the whole
+   * room fetch a key. So if we see no need for a new epoch, we fetch under a rate limit, and return
+   * undefined beyond it.
+   */
   #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
     const isExpected = this.#dueAtMs() < nowMs + FORMER_HOLDER_MS
     if (!isExpected) {
@@ -386,7 +401,8 @@ export class Epochs {
 
   /** Schedules our turn if an epoch is due. Returns true if we should start that epoch now. */
   #updateTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
-    // We wait for another member's key, unless too many have failed us and we need to send.
+    // We normally start no epoch while another member's key is on its way. We stop waiting if
+    // several announced keys were missing or useless, and the application cannot send.
     const isUsable = this.#store.usable(nowMs) !== undefined
     const isStuck =
       hasWaitingSender && !isUsable && this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
@@ -442,7 +458,10 @@ export class Epochs {
     return { keyId: chain.newest.id, presenceId: chain.presence.id, seen }
   }
 
-  /** Of two records whose authors did not know of each other's, the later one in the log loses. */
+  /**
+   * Returns true if a record loses, given the log position that its author had `seen`. It loses if
+   * another record has won since that position, because its author did not know of that one.
+   */
   #isSuperseded(seen: LogPosition): boolean {
     return this.#lastWinnerAt !== undefined && isAfter(this.#lastWinnerAt, seen)
   }

@@ -1,9 +1,10 @@
 // One attempt to obtain a key from other members. It decides whom to ask, and when.
 //
-// The members' slots form a tree, and we first ask our parent in it, so that nobody has to serve
-// the whole room. After 1, 2, 4, 8 and 16 *patiences* we ask one more member, while the earlier
-// requests stay open. A patience is one second, or longer on an overloaded device: each request may
-// cost a handshake, so a slow room must not make us ask faster.
+// Each member has a *slot*, a small number that the edge assigns. The slots form a tree, and we
+// first ask our parent in it, so that nobody has to serve the whole room. After 1, 2, 4, 8 and 16
+// *patiences* we ask one more member, while the earlier requests stay open. A patience is one
+// second, or longer on an overloaded device: each request may cost a handshake, so a slow room must
+// not make us ask faster.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
@@ -15,7 +16,10 @@ import type { LogPosition } from './types.ts'
 /** The number of requests that fit into a fetch. The next would be due just as the fetch fails. */
 const REQUESTS_MAX = 6
 
-/** Far from the root, we ask this many others before we add to the load on the key's source. */
+/**
+ * Every member could ask the key's source, which would overload it. A member far from the root of
+ * the tree therefore asks this many others before it falls back on the source.
+ */
 const REQUESTS_BEFORE_SOURCE = 3
 
 export interface FetchOptions {
@@ -38,7 +42,10 @@ export class Fetch {
   hasReachedAnyone = false
   readonly #asked = new Set<string>()
   readonly #unanswered = new Set<string>()
-  /** How many of the scheduled requests have come due. Replacements do not count. */
+  /**
+   * How many of the scheduled requests have come due. A request that replaces a failed one is not
+   * counted.
+   */
   #rounds = 0
   #lastRoundAtMs: number
   /**
@@ -77,7 +84,10 @@ export class Fetch {
     return this.#needsReplacement || this.nextRoundAtMs(patienceMs) <= nowMs
   }
 
-  /** Returns the member to ask now, if there is one. The caller must have checked `isDue`. */
+  /**
+   * Returns the hash of the member to ask now, if there is one, and records the request as open.
+   * The caller must have checked `isDue`.
+   */
   next(
     ownSlot: number,
     reachable: readonly MemberEntry[],

@@ -5,6 +5,9 @@
 //
 // The body is a ciphertext, except in an epoch record, where it is the id of the epoch's presence
 // key. crypto/frame-cipher.ts encrypts and signs.
+//
+// An *epoch record* announces a fresh room key. The *position seen* says how far the sender had
+// read the room's log, from which a receiver can tell whether the sender knew of its join.
 
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'

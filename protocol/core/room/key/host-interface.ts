@@ -1,9 +1,9 @@
 // The inputs and effects of the machine behind a room's key (machine.ts).
 //
-// To *seal* a frame is to encrypt and sign it, and to *open* it is the reverse. The host does both,
-// with keys that it requests from the machine. An *epoch* is a series of keys that begins with a
-// fresh secret, and is announced by a *record* in the room's log. Members are identified by their
-// member hashes.
+// To *seal* a frame is to encrypt and sign it, and to *open* it is the reverse. The machine's
+// *host* (client/core/room/key-session.ts) does both, with keys that it requests from the machine.
+// An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
+// the room's log. Members are identified by their *member hashes*, which are new for each join.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -26,7 +26,10 @@ export interface WaitingSender extends SendingRule {
   readonly frameKind: FrameKind
 }
 
-/** Inputs with `atMs` may have happened before the machine's code had loaded. */
+/**
+ * The machine's code is loaded on demand, so some inputs reach it late. Their `atMs` says when the
+ * event really happened.
+ */
 export type RoomKeyInput =
   /** A member has joined, or its entry has changed. */
   | { readonly kind: 'member'; readonly member: MemberEntry }

@@ -87,7 +87,8 @@ export class KeyServer {
       return { kind: 'drop', reason: 'rate-limited' }
     }
 
-    // The token is spent only on an answer, because a waiting request is tried again and again.
+    // We store the updated rate limit only if we answer. A waiting request is tried again after
+    // every input, and would otherwise use up the asker's allowance.
     const message = this.#answerTo(request, currentChain)
     if (message === undefined) {
       return undefined

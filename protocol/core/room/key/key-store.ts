@@ -1,9 +1,12 @@
 // The keys that a member has, and the rule that decides whether it may send under them.
 //
 // The rule uses only our own clock and our own view of the room. We never send under a key with a
-// holder that was revoked, or that left more than 30 seconds ago. A holder that we never saw counts
-// as having left when we first entered. Without that last part, the edge could show its own peer to
-// one member, obtain the key from it, and read everybody else unseen.
+// holder that was revoked, or that left more than 30 seconds ago.
+//
+// A key may also name a holder that we never saw in the room. We treat that holder as having left
+// when we first entered. Otherwise a malicious edge could show a peer of its own to just one
+// member, obtain the key from that member, and read everybody else's messages without their
+// noticing.
 //
 // An *epoch* is one chain of keys (chain.ts), and its *holders* are the members that may have them.
 // An *outsider* is a holder that is not in the room. Presence is encrypted under separate *presence
@@ -94,7 +97,8 @@ export class KeyStore {
   add(chain: KeyChain, nowMs: number): Epoch {
     const outsiders = this.#findOutsiders(chain, nowMs)
 
-    // Fetching an epoch a second time must not renew its ten minutes.
+    // An epoch may be used for `EPOCH_USE_MS` after its first use. If we have fetched this one
+    // before, it inherits that time, so that fetching it again does not extend the limit.
     const copies = this.#epochs.filter((other) => other.chain.presence.id === chain.presence.id)
     const epoch: Epoch = {
       chain,
@@ -109,7 +113,8 @@ export class KeyStore {
     this.addPresenceKey(chain.presence.secret.slice(), nowMs)
 
     if (this.#epochs.length > CHAINS_MAX) {
-      // Other members can make us fetch spare epochs, so these must not displace the real history.
+      // We evict a spare epoch if there is one. Other members can make us fetch any number of
+      // those, and they must not displace the retired epochs that we need for reading late frames.
       const others = this.#epochs.filter((other) => other !== epoch && other.state !== 'current')
       const evicted = others.find(({ state }) => state === 'spare') ?? others[0]
       this.#erase(evicted as Epoch)
@@ -165,7 +170,10 @@ export class KeyStore {
     return epoch?.chain.key(keyId)
   }
 
-  /** Advances every chain, because a member may send under any of them until it has caught up. */
+  /**
+   * Advances the key of every epoch for a member that has joined. Epochs that are not current are
+   * included, because other members may still be sending under any of them.
+   */
   admit(member: string): void {
     const excludedAtMs = this.#members.known(member)?.excludedAtMs
 
@@ -224,7 +232,10 @@ export class KeyStore {
     this.#scheduleSweep(nowMs)
   }
 
-  /** Copies of the presence keys that a newcomer needs to read the roster, apart from one. */
+  /**
+   * Returns copies of the presence keys that a newcomer needs to read the roster. `exceptId` names
+   * the key that the caller sends anyway.
+   */
   rosterSecrets(exceptId: string): Uint8Array[] {
     return [...this.#rosterKeyIds()]
       .filter((id) => id !== exceptId)

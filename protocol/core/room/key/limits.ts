@@ -69,8 +69,10 @@ export const FORMER_MEMBERS_MAX = 4_096
 export const PRESENCE_KEYS_PER_GRANT = 64
 
 /**
- * Our presence is sealed again after between one and two times this many epochs, so that the roster
- * does not depend on ever more keys. Doing so in every epoch would cost n² bytes for each leave.
+ * A member's presence stays in the roster under the key that it was encrypted with, so the roster
+ * would depend on ever more old keys. Each member therefore encrypts its presence again after
+ * between one and two times this many epochs. Doing so in every epoch would cost n² bytes per
+ * leave.
  */
 export const PRESENCE_EPOCHS = 24
 
@@ -84,7 +86,10 @@ export const FRAME_FETCH_PATIENCES = 4
 /** How often the frames of one sender can start a fetch. Later ones wait. */
 export const FETCH_RATE: Rate = { perSecond: 0.1, burst: 4 }
 
-/** How often we fetch an announced key that we see no need for. Otherwise we wait for its use. */
+/**
+ * How often we fetch an announced key although we see no need for a new epoch. Beyond this rate, we
+ * wait until a frame uses the key.
+ */
 export const UNEXPECTED_EPOCH_RATE: Rate = { perSecond: 0.05, burst: 2 }
 
 /** How often one member can start an epoch. We ignore its further records. */

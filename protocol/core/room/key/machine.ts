@@ -6,8 +6,8 @@
 //
 // An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
 // the log. Its *holders* are the members that may have its keys. To *seal* a frame is to encrypt
-// and sign it, and to *open* it is the reverse. The host does that with the keys that it gets from
-// here.
+// and sign it, and to *open* it is the reverse. The machine's *host*
+// (client/core/room/key-session.ts) does that with the keys that it gets from here.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
@@ -57,6 +57,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #epochs: Epochs
   readonly #server: KeyServer
   readonly #frames: WaitingFrames
+  /** The host's requests for a key with which to seal a frame. `#serveSenders` answers them. */
   #senders: WaitingSender[] = []
   /** True if we have dropped an unreliable frame since we last had a usable key. */
   #isDroppingFrames = false
@@ -67,7 +68,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #isConnected = false
   /** When our socket was lost. `NEVER` while it is connected. */
   #interruptedAtMs = NEVER
-  /** Members that were reported while we were entering, whose order is not final until then. */
+  /**
+   * Members that were reported while we were not in the room. We advance the keys for them in
+   * `#entered`, once we have all of them and can sort them into the order of the log.
+   */
   readonly #pendingJoins = new Map<string, MemberEntry>()
   /** The last join or record that we have seen. */
   #seen: LogPosition = { log: 0, index: 0 }
@@ -246,8 +250,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#store.memberLeft(member, excludedAtMs, nowMs)
     this.#stopWaitingFor(member)
 
-    // A small room may log a message only under a key that no former member holds. Its sender may
-    // be about to close, so that key must already be with the others by then.
+    // In a small room, a message may go to the log only under a key that no former member holds. A
+    // sender that is about to close has no time to distribute such a key, so we replace the key as
+    // soon as a member leaves.
     if (this.#members.size <= SMALL_ROOM_PEERS_MAX) {
       this.#epochs.excludeOutsiders()
     }
@@ -356,7 +361,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   /** Returns why a missing key is not worth fetching, or undefined if it is. */
   #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
-    // A member's presence stays in the roster, so its key is worth asking for again.
+    // A presence frame stays in the roster after later joins, and newcomers are given its key, so
+    // none of the reasons below applies to it.
     if (frameKind === 'presence') {
       return undefined
     }
@@ -372,7 +378,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return 'key-unavailable'
     }
 
-    // After one failure we ask only the sender, which is impossible if it has left.
+    // Once a sender has used a key that nobody gave us, we ask only that sender for its keys. So we
+    // give up if it names the same key again, or if it has left.
     const failedKeyId = this.#members.known(sender)?.unavailableKeyId
     const hasNobodyToAsk = failedKeyId !== undefined && this.#members.present(sender) === undefined
     return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
@@ -438,7 +445,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#retryWaitingFrames(nowMs)
 
-    // The member that used this key has proved credible again.
+    // The member that used this key named one that exists, so we stop holding an earlier
+    // unavailable key against it.
     const sourceHash = fetch.options.source
     const source = sourceHash === undefined ? undefined : this.#members.known(sourceHash)
     if (isAccepted && source !== undefined) {
@@ -542,13 +550,15 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#epochs.excludeOutsiders()
     }
 
-    // While a measurement is pending, we do not know whether the others are slow or we are.
+    // The timers are paused while we measure this device's speed. Until we have the result, we
+    // cannot tell whether a late answer means that the others are slow or that we are.
     let wakeAtMs = NEVER
     if (this.#isConnected && this.#self !== undefined && !this.#isMeasuring) {
       wakeAtMs = this.#advanceTimers(this.#self, nowMs)
     }
 
-    // Each member that we know of must be able to read what we send.
+    // We do not send while joins are pending, because the key has not been advanced for those
+    // members yet, and they could not read the frame.
     const usable = this.#pendingJoins.size === 0 ? this.#store.usable(nowMs) : undefined
     this.#serveSenders(usable, nowMs)
 

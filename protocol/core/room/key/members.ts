@@ -1,5 +1,6 @@
 // The members that a client has seen in a room, including itself, and the tree along which they
-// pass keys to each other. Members are identified by their member hashes.
+// pass room keys to each other. The machine in this folder (machine.ts) keeps the table up to date.
+// Members are identified by their *member hashes*, which are new for each join.
 //
 // A member's *slot* is a small number that the edge assigns. It is the member's place in that tree,
 // and decides its turn when the room needs a new *epoch* (a fresh key).
@@ -114,8 +115,9 @@ export class MemberTable {
   }
 
   /**
-   * The members for which a key must have been advanced, in the order of the log, if the key was
-   * made at the given position. Those that came and went since then have advanced it too.
+   * Returns the members for which a key that was made at the given position must be advanced, in
+   * the order of the log. These are the present members, and those that have joined and left since
+   * then. `KeyChain.admit` skips the ones that hold the key already.
    */
   holdersSince(position: LogPosition): string[] {
     const visitors = [...this.#former.values()].filter(({ entry }) =>

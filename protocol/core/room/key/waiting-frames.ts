@@ -1,5 +1,6 @@
-// The received frames that wait for a key, and the fetches that they cause. Each sender has at most
-// one frame of each kind here. The host holds its further reliable and presence frames.
+// Holds received frames whose room key we lack, and starts the fetches for those keys. machine.ts
+// removes a frame when its key arrives or its wait ends. Each sender has at most one frame of each
+// kind here, because the machine's host queues the sender's further reliable and presence frames.
 //
 // Any member can name a key that does not exist. So each sender causes one fetch at a time and only
 // a few per minute, and after one has failed we ask nobody but that sender.

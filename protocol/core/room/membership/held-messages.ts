@@ -37,7 +37,10 @@ export class HeldMessages<Message> {
     return this.#bytes + messageBytes + HELD_OVERHEAD_BYTES <= HELD_BYTES_MAX
   }
 
-  /** Only the `unknownSinceMs` of a sender's first message counts. */
+  /**
+   * Holds a message. `unknownSinceMs` starts the sender's wait, and is ignored if we already hold
+   * messages from that sender.
+   */
   add(sender: string, message: Message, messageBytes: number, unknownSinceMs: number): void {
     const held = this.#bySender.get(sender) ?? { messages: [], bytes: 0, unknownSinceMs }
     this.#bySender.set(sender, held)

@@ -29,7 +29,10 @@ export interface ReceivedPresence {
 /** Members are identified by their connection ids. */
 export type MembershipInput<Message> =
   | MemberArrival
-  /** A member is about to arrive, so the events of its last visit cannot wait any longer. */
+  /**
+   * The member is about to join again. If its previous visit has not been announced yet, that must
+   * happen now, before the new one replaces it.
+   */
   | { readonly kind: 'replacing'; readonly member: string }
   /** The member has lost its socket, or has a new one. */
   | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }

@@ -54,14 +54,16 @@ export const PRESENCE_WAIT_MS = 10_000
 /** The same wait for a member that has already left. We may still be decrypting its last frames. */
 const VISITOR_WAIT_MS = 2_000
 /**
- * A user could listen unseen by rejoining before it is announced. We therefore add up the visits
- * during most of which it was hidden, and beyond this total we announce it as soon as it arrives.
- * An honest visitor is hidden for far less time.
+ * A member can read our messages before it is announced, so a user could listen unseen by leaving
+ * and rejoining just before each announcement. For each user, we therefore add up the visits that
+ * were mostly spent unannounced. Beyond this total, we announce the user as soon as it arrives. An
+ * honest visitor stays far below it.
  */
 const HIDDEN_MAX_MS = 5_000
 /**
- * Minimum interval between updates of the roster in a small room. They serve only newcomers that
- * cannot reach us, and each one wakes the edge.
+ * Minimum interval at which we write our presence into the edge's roster in a small room. Members
+ * get it over their links, so the roster serves only newcomers that cannot reach us, and each write
+ * wakes the edge.
  */
 const SMALL_ROOM_PUBLISH_MS = 30_000
 /** Maximum number of departed members whose last presence we remember. */
@@ -244,7 +246,8 @@ export class MembershipMachine<Message>
         return this.#presenceSettled(member, input.isDelivered)
 
       case 'addressing':
-        // The member holds our message until it has our presence, and it may lack the room key.
+        // The member holds back our messages until it has our presence. It may lack the room key
+        // that it needs to read our presence from the roster, so we send that over the link first.
         if (member.ourPresence === 'unsent') {
           this.#sendPresenceReliably(member)
         }
@@ -265,7 +268,8 @@ export class MembershipMachine<Message>
     this.#hasEntered = true
     this.#enteredAtMs = this.#nowMs
 
-    // Members that saw us leave in the meantime take our presence from the roster.
+    // While we were disconnected, the others may have seen us leave. They then take our presence
+    // from the roster when we return, so the roster must be up to date.
     if (this.#rosterState === 'behind') {
       this.#rosterState = 'needed'
     }
@@ -342,8 +346,8 @@ export class MembershipMachine<Message>
     this.#releaseHeld(member.id)
 
     if (member.departure !== undefined) {
-      // The held messages are released after these effects, so the member must not be forgotten
-      // yet.
+      // The member left before it was announced. The host has yet to deliver the messages that we
+      // have just released, so we emit `leave` now, but forget the member only later.
       this.#leaveAndLinger(member)
     }
   }
@@ -381,7 +385,8 @@ export class MembershipMachine<Message>
     this.#recordHiddenTime(member)
 
     if (member.state === 'arriving') {
-      // It could read our messages, so the application still gets its `join` and `leave`, shortly.
+      // The member was never announced, but it could read our messages. The application must
+      // therefore still get its `join` and `leave`, after a short wait for its presence.
       const deadlineMs = this.#deadlines.get(member) ?? NEVER
       this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + VISITOR_WAIT_MS))
     } else if (hasLeft) {
@@ -487,7 +492,8 @@ export class MembershipMachine<Message>
   // ---- the members' presence --------------------------------------------------------------------
 
   #receivePresence(member: TrackedMember, { version, presence, source }: ReceivedPresence): void {
-    // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
+    // In a small room, presence from the roster can be out of date. `join()` therefore keeps
+    // waiting for the presence from the member's link, unless the member cannot be reached.
     const isFreshestAvailable = source === 'link' || this.isLarge || !member.isReachable
     if (isFreshestAvailable) {
       this.#extendJoinWait(member)
@@ -585,7 +591,8 @@ export class MembershipMachine<Message>
         continue
       }
 
-      // While an earlier update is unacknowledged, the next reliable one has to wait.
+      // Only one reliable update is in flight to a member at a time. While it is unacknowledged, we
+      // send this change as a datagram, and the reliable copy follows later.
       const isDatagram = transport === 'datagram' || member.ourPresence === 'sending'
       if (isDatagram && member.isReachable) {
         this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })

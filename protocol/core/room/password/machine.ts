@@ -1,9 +1,9 @@
 // Decides whether a peer that joins with a password may enter a room.
 //
 // The edge does not know the password, so the members that were there first define it. Each member
-// presents a proof in its credentials, and the host tells us whether that proof matches our own
-// password. We enter if the oldest member has our password, or if we are the first. We are refused
-// if no earlier member has it.
+// presents a proof in its credentials, and the machine's host (client/core/room/password-filter.ts)
+// tells us whether that proof matches our own password. We enter if the oldest member has our
+// password, or if we are the first. We are refused if no earlier member has it.
 //
 // Otherwise the roster is ambiguous. The oldest member may be an intruder who wants to lock the
 // others out. Or the members with our password may be newcomers that are about to be refused
@@ -17,8 +17,9 @@
 import type { Machine } from '../../base/machine-interface.ts'
 
 /**
- * With the first two signals, a newcomer asks whether a member is inside, and is answered. The
- * other two are followed by a link proof, which the host must check before it reports the signal.
+ * The type bytes of the signals that members exchange through the room. With `question`, a newcomer
+ * asks whether a member is inside, and `confirmation` says that it is. `linkRequest` and
+ * `linkAnswer` carry a link proof, which the host must check before it reports the signal.
  */
 export const PASSWORD_SIGNAL = {
   question: 0x44,
@@ -43,7 +44,10 @@ export interface PasswordMember {
   readonly member: string
   readonly hasOurPassword: boolean
   readonly joinPosition: number
-  /** Members that are reconnecting have no say, because they could not answer a question. */
+  /**
+   * False while the member is reconnecting. We then ignore it in our decision, because it could not
+   * answer a question.
+   */
   readonly isPresent: boolean
 }
 

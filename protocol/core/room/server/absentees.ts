@@ -81,9 +81,9 @@ export class Absentees {
   }
 
   /**
-   * Lets an endpoint of the witness's audience replay the log from the witness's join on. That
-   * reveals nothing which the witness could not pass on itself. Returns true if the endpoint was
-   * not awaited before.
+   * Records that a witness awaits an endpoint. When that endpoint joins with the same password, it
+   * may replay the log from the witness's join on, which reveals nothing that the witness could not
+   * pass on itself. Returns true if the endpoint was not awaited before.
    */
   expect(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
     const known = this.find(endpoint, witness.audience)
@@ -115,9 +115,10 @@ export class Absentees {
   }
 
   /**
-   * Returns false if the witness has named too many endpoints. Each witness has its own allowance,
-   * so that invented endpoints do not displace real ones. A ban does not refill it, which limits
-   * the key changes that a witness forces by naming a banned peer.
+   * Counts one more named endpoint against the witness, or returns false if it has named too many.
+   * Each witness has its own allowance, so that one witness's invented endpoints cannot displace
+   * another's real ones. Naming a banned peer makes the members replace the room key, so the
+   * allowance is not given back when the endpoint is banned.
    */
   #countAgainstWitness(witness: ConnectedMember, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)

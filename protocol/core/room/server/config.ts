@@ -1,4 +1,5 @@
-// Settings of rooms, and their defaults.
+// The settings with which an operator configures rooms: their size, their presence timeout and
+// their rate limits. `roomConfig` reads them from the environment, with the defaults in limits.ts.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB } from '../../base/units.ts'

@@ -36,7 +36,9 @@ export interface MemberDirectory {
 /** The IP address that a join comes from. */
 export interface JoinSource {
   readonly hash: string
-  /** The limit per address, less the sockets that this address has open. */
+  /**
+   * How many more members this IP address may have: its limit, minus the sockets that it has open.
+   */
   readonly placesLeft: number
 }
 

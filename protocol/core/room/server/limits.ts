@@ -70,8 +70,9 @@ export const SHARE_BYTES_MAX = 6 * KIB
 export const NOTE_LENGTH_MAX = 7 * KIB
 
 /**
- * The room starts a new log at this position, and clients recover as from a restart. Positions have
- * 32 bits, and the rest is a reserve for the entries that one input can add.
+ * When its log reaches this position, the room starts a new one, and clients recover as from a
+ * restart. Positions have 32 bits, and the margin leaves room for the entries that one input can
+ * add.
  */
 export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
 
@@ -79,12 +80,16 @@ export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
 export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_BYTES_MAX }
 
 /**
- * How often a peer without the right to send may append an epoch record, which is all that it may
- * append. An honest connection needs a fifth of this. Further records are refused.
+ * A peer without the right to send still takes part in replacing the room key, by appending an
+ * *epoch record*. This limits how often it may do so. An honest connection needs a fifth of this
+ * rate, and further records are refused.
  */
 export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
 
-/** The most members in an `awaiting` frame, which must fit into a message. The rest get a gap. */
+/**
+ * After a restart, a returning member sends an `awaiting` frame that lists the members it knew.
+ * This is the most that fit into one message. Any others see a gap in the log when they return.
+ */
 export const AWAITED_MAX = 1_300
 
 /**

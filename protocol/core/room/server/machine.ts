@@ -1,7 +1,9 @@
 // Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
 //
 // An *audience* is the set of members with the same password. To *append* a frame is to add it to
-// the room's log, from which members that reconnect can replay it.
+// the room's *log*, from which members that reconnect can replay it. An *address* is the number by
+// which frames refer to a member. A *group* is a hidden room in which peers choose their
+// neighbours.
 //
 // Invariants
 // 1. A member is one connection of a peer, identified by its peer id and session. A new socket with
@@ -15,9 +17,10 @@
 // 5. Nobody is sent a frame or a leave from before its own join, unless a member that has seen that
 //    entry awaits it after a restart.
 //
-// The host stores the members, in socket attachments at the edge and in memory in the simulator.
-// The machine loads only the members that it needs, so relaying a frame loads just two members,
-// even in a room of 1,000. membership.ts handles joins and leaves.
+// The machine's *host* is the Durable Object (durable-objects/core/signaling-room.ts) or the
+// simulator. It stores the members, in socket attachments at the edge and in memory in the
+// simulator. The machine loads only the members that it needs, so relaying a frame loads just two
+// members, even in a room of 1,000. membership.ts handles joins and leaves.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
@@ -217,7 +220,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return 'closed'
 
       case CLOSE_REVOKED: {
-        // On an open edge there is no access to lose, so the claim would only force a new key.
+        // The client says that it has lost its access. On an open edge there is no access to lose,
+        // so we treat this as an ordinary leave. Otherwise any member could force a new room key at
+        // will.
         const hadAccess = this.#members.accessOf(member).length > 0
         return hadAccess ? 'revoked' : 'closed'
       }
@@ -247,8 +252,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#emit({ kind: 'remove', member, reason, ...notice })
     }
 
-    // An object that wakes cannot see the sockets whose close events are still queued. In the rare
-    // case that such a socket had the only current header, the room may have reused positions.
+    // After hibernation, we restore the room's counters (its *header*) from the attachments of the
+    // open sockets, but cannot see the sockets whose close events are still queued. If this one has
+    // a newer header than we restored, we may have reused log positions, so we have to restart.
     if (state.isOutdatedBy(member)) {
       return this.#restart(member)
     }
@@ -257,8 +263,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /**
-   * Closes all sockets and forgets everything. Clients recover from this as from a crash.
-   * `unlisted` are members that the host may no longer list.
+   * Closes all sockets and forgets the room's state. Clients recover from this as from a crash.
+   * `unlisted` are further members to close, which the host may already have removed from its list.
    */
   #restart(...unlisted: ConnectedMember[]): void {
     for (const member of [...unlisted, ...this.#members.all()]) {
@@ -455,7 +461,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#send(from, { kind: 'appended', position, token })
   }
 
-  /** A member without the right to send still takes its turn at replacing the room key. */
+  /**
+   * Returns true if the member may append this payload. One without the right to send may still
+   * append *epoch records*, which announce a new room key, because it takes its turn at replacing
+   * that key.
+   */
   #mayAppend(from: ConnectedMember, payload: Uint8Array): boolean {
     if (this.#members.maySend(from)) {
       return true
@@ -583,7 +593,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 }
 
-// These two access single bytes, because a DataView would be allocated for every relayed frame.
+// These two functions access the address byte by byte, to avoid allocating a DataView for every
+// relayed frame.
 
 function readAddress(frame: Uint8Array): number {
   let address = 0

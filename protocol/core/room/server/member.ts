@@ -32,8 +32,8 @@ export interface ConnectedMember extends RosterMember {
   /** When the member's current socket joined. */
   joinedAtMs: number
   /**
-   * When the member last sent a message. That counts as a ping, because on a slow uplink its pings
-   * wait behind its messages.
+   * When the member last sent a message. We treat a message as a sign of life, like a ping, because
+   * on a slow uplink the member's pings are delayed behind its messages.
    */
   activeAtMs: number
   metadata: Uint8Array

@@ -1,9 +1,11 @@
-// Decides who is in a room: who may join, who is reconnecting, and who has left. This is the half
-// of the room's machine (machine.ts) that uses the room's state. An instance handles one input.
+// Decides who is in a room: who may join, who is reconnecting, and who has left. The room's machine
+// (machine.ts) creates a new `Membership` for each join, leave, ban or sweep that it handles, and
+// passes it the room's restored state and the current time.
 //
-// A member that loses its socket keeps its place for the grace period, and the others are told that
-// it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
-// current state, which a returning client reads from the roster.
+// A member that loses its socket keeps its place for a *grace period*, and the others are told that
+// it is reconnecting. Only joins and leaves enter the room's *log*, which is replayed to members
+// that return. Everything else about a member is current state, which a returning client reads from
+// the *roster*, the list of members.
 //
 // A join's `stay` is the part with which a client resumes its membership. An *absentee* is an
 // endpoint outside the room that may still hold its key (absentees.ts). welcome.ts builds the
@@ -72,7 +74,7 @@ export class Membership {
       (member) => equalBytes(member.session, join.session) && !this.#context.removed.has(member),
     )
 
-    // Members that have expired must not take up the place that this one needs.
+    // Remove the expired members first, so that they do not count against the room's size limit.
     this.sweep(connected)
 
     // A known session with the same credentials continues its membership. With other credentials,
@@ -101,7 +103,10 @@ export class Membership {
     }
   }
 
-  /** Counts an IP address's other reconnecting members, which have places but no sockets. */
+  /**
+   * Counts the reconnecting members from the same IP address, apart from the one that is joining
+   * now. They have no sockets, but their places still count against that address's limit.
+   */
   #countReservedPlaces({ hash }: JoinSource, join: JoinFrame): number {
     const own = this.#state.findReconnecting(join)
     const reserved = [...this.#state.reconnecting()].filter(
@@ -119,7 +124,8 @@ export class Membership {
       return false
     }
 
-    // A tab that keeps crashing must not lock its peer out, so its oldest session gives way.
+    // A tab that keeps crashing leaves reconnecting sessions behind, which could use up its peer's
+    // connection limit. At that limit, we therefore end the oldest such session.
     const reconnecting = this.#reconnectingSessions(peer)
     const [oldest] = reconnecting
     if (oldest !== undefined && connectedCount + reconnecting.length >= CONNECTIONS_OF_PEER_MAX) {
@@ -173,7 +179,8 @@ export class Membership {
 
   /** Moves a member to a new socket before the room has noticed that the old one is lost. */
   #replaceSocket(member: ConnectedMember, join: JoinFrame): void {
-    // The new socket has not pinged yet, and the old join time would make the member expire.
+    // Joining counts as a ping. The new socket has not pinged yet, so with the old join time the
+    // next sweep would treat the member as silent.
     member.joinedAtMs = this.#context.nowMs
     this.#resume(member, join)
   }
@@ -328,7 +335,10 @@ export class Membership {
     }
   }
 
-  /** The grace period of a silent member began when its next ping went unanswered. */
+  /**
+   * Returns when the member's grace period begins. That is normally now. For a member that has gone
+   * silent, it is the time at which its first missing ping would have timed out.
+   */
   #lostAtMs(member: ConnectedMember, reason: RemovalReason): number {
     const { config, nowMs } = this.#context
     if (reason !== 'vanished') {
@@ -355,7 +365,8 @@ export class Membership {
   ): void {
     const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
 
-    // The members stop using a revoked member's keys at once, so a later ban would change nothing.
+    // We remember a member that leaves as an absentee, in case it is banned while its key is still
+    // in use. A revoked member is not remembered, because the others stop using its keys at once.
     const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
     this.#appendAndAnnounce({ frame, absentee, access })
   }

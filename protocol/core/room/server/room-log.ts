@@ -69,7 +69,10 @@ export class RoomLog {
     }
   }
 
-  /** Evicts the entries that are too old. The oldest entry is also the oldest of its owner. */
+  /**
+   * Evicts the entries that are too old. `#evictOldestOf` removes exactly the entry that we are
+   * looking at, because the log's oldest entry is also its owner's oldest.
+   */
   expire(nowMs: number): void {
     for (const entry of this.#entries) {
       if (nowMs - entry.atMs <= LOG_RETENTION_MS) {
@@ -114,7 +117,10 @@ export function entryBytes({ absentee, access, frame }: StoredEntry): number {
   return ENTRY_OVERHEAD_BYTES + absentee.length + access.length + frame.length
 }
 
-/** Half of a peer id is enough to tell peers apart, and leaves more of an attachment for frames. */
+/**
+ * Returns the key under which a peer's entries are counted. It uses only half of the peer id, which
+ * is enough to tell peers apart and saves space in the socket attachments that store the log.
+ */
 export function ownerKey(peer: Uint8Array): string {
   return toBase64url(peer.subarray(0, peer.length / 2))
 }

@@ -24,8 +24,9 @@ import { type ReconnectingMember, Shares } from './shares.ts'
 const HEADER_COPIES = 3
 
 /**
- * How far a member's claim about an earlier term may move terms ahead of the clock. This covers
- * the difference between two servers' clocks, and bounds what a false claim can do.
+ * A joining member reports the highest term that it has seen, and we continue above it. This is how
+ * far ahead of our clock we believe such a report. It covers the difference between two servers'
+ * clocks, and bounds what a false report can do.
  */
 const TERM_LEAD_MAX_MS = 60_000
 

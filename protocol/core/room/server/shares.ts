@@ -1,5 +1,6 @@
-// Spreads the room's log and its reconnecting members over the sockets' attachments, so that they
-// survive hibernation without a row being written.
+// Spreads the room's log and its reconnecting members over the sockets' *attachments*, the data
+// that Cloudflare keeps with each socket while the room hibernates. They thereby survive
+// hibernation without any write to storage. room-state.ts decides which records to keep.
 //
 // Each connected member holds a *share* of these records, and each record is in at most one share.
 // Adding or removing a record therefore rewrites one attachment, however large the room is. When a
@@ -84,7 +85,8 @@ export class Shares {
       return this.#unsaved.size > 0
     }
 
-    // A room without sockets may be forgotten like one that restarts, unless frames would be lost.
+    // With no sockets left, every record is unsaved. Losing them looks like a restart, from which
+    // clients recover, so only the frames that members have appended are worth staying awake for.
     return [...this.#unsaved].some(isAppendedFrame)
   }
 
@@ -96,6 +98,7 @@ export class Shares {
       this.#put(record, share)
     }
 
+    // `#put` has marked the share as changed, but the attachment already holds these records.
     this.#changed.delete(share)
     return records
   }

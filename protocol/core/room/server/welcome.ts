@@ -71,9 +71,9 @@ export function welcomeFrames(
 }
 
 /**
- * Returns the frames that the member has missed. If our log is older than the one that the member
- * has read, it is returning from another edge. It then gets no replay, because it would mistake
- * the leaves that the move caused here for real ones.
+ * Returns the frames that the member has missed. If the member has read a newer log than ours, it
+ * has moved to another edge and is now returning. It then gets no replay: our log shows the members
+ * that made the same move as having left, and it would mistake those leaves for real ones.
  */
 function missedFrames(
   context: WelcomeContext,
@@ -138,7 +138,10 @@ function replayFrames(entry: StoredEntry, member: ConnectedMember): Uint8Array[]
   return [frame]
 }
 
-/** A member can lose two pings without reaching the presence timeout. */
+/**
+ * Returns how often clients should ping. The interval is at most a third of the presence timeout,
+ * so that a member can lose two pings without being removed.
+ */
 export function keepAliveIntervalMs({ presenceTimeoutMs }: RoomConfig): number {
   return Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3))
 }

@@ -1,8 +1,8 @@
 // The key schedule of a room. README.md in the parent folder has the formulas.
 //
-// It uses noble's SHA-256 instead of the platform's, because that one is synchronous. A join must
-// advance the key before the next entry of the log is handled, and a newcomer hashes up to a
-// thousand short inputs, for which WebCrypto's overhead is larger than the work.
+// It uses noble's SHA-256, which is synchronous, instead of WebCrypto's. A join must advance the
+// key before the next entry of the log is handled. A newcomer also hashes up to a thousand short
+// inputs, for which WebCrypto's overhead is larger than the work.
 //
 // An *epoch* is a series of room keys that begins with a random secret, and advances with each
 // join. A key's *holders* are the members that may have it, and the *founders* are the first
@@ -82,8 +82,8 @@ export function linkProof(
 const AUDIENCE_BYTES = 6
 
 /**
- * Derives the number by which the edge groups the members that share a password. Only the edge sees
- * it, so other members could test a guess only by joining.
+ * Derives the *audience* number, by which the edge groups the members that share a password. The
+ * edge never reveals it, so other members cannot use it to test guesses of the password offline.
  */
 export function deriveAudience(passwordKey: Uint8Array): number {
   const bytes = mac(passwordKey, LABELS.audience).subarray(0, AUDIENCE_BYTES)
@@ -125,8 +125,9 @@ export function presenceKey(secret: Uint8Array): FrameKey {
 }
 
 /**
- * Derives the key of the cipher. It depends on the password, because the proof in the credentials
- * can be replayed by someone who has stolen a member's identity.
+ * Derives the key that encrypts frames. Someone who has stolen a member's identity could replay its
+ * password proof, and so obtain the room key. Mixing in the password keeps that key useless without
+ * the password itself.
  */
 export function cipherKey(key: FrameKey, passwordKey: Uint8Array = NO_BYTES): Uint8Array {
   return mac(key.secret, LABELS.frames, utf8(key.id), passwordKey)
