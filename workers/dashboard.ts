@@ -1,4 +1,5 @@
-// Serves the dashboard of a mounted edge from the Worker's static assets.
+// Serves the dashboard from the Worker's static assets, when the edge is mounted in an
+// application's own Worker (mounted-edge.ts).
 //
 // Those assets belong to the application, which chooses their headers and fallback pages. So we
 // take only a file's contents and ETag from them, and set all other headers ourselves.
@@ -51,7 +52,8 @@ export async function serveDashboard(
     }),
   )
 
-  // None of our files is stored as HTML, so this is the page of a single-page application.
+  // If the application is a single-page application, the assets answer a request for a missing file
+  // with its index page. We can recognize that, because we store even our HTML files as `.txt`.
   const isFallback = asset.ok && asset.headers.get('Content-Type')?.startsWith('text/html')
   if (asset.status === 404 || isFallback) {
     await asset.body?.cancel()

@@ -28,7 +28,10 @@ interface MountedEdge {
   fetch(request: Request, env: never, context: ExecutionContext): Promise<Response>
 }
 
-/** Returns `edge()` for a set of features. */
+/**
+ * Returns the `edge()` function that applications call. `features` are the Worker's features, and
+ * `objectFeatures` their counterparts in the Durable Objects, which receive the same options.
+ */
 export function edgeWith(
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[] = [],
@@ -75,7 +78,8 @@ function applyOptions(
       )
     }
 
-    // A misspelt `authorize` must not leave the edge open.
+    // We reject unknown options, because ignoring a misspelt `authorize` would leave the edge open
+    // to everyone.
     const configure = all[name]?.configure
     if (configure === undefined) {
       const configurable = Object.keys(all).filter((feature) => all[feature]?.configure)

@@ -18,8 +18,9 @@ interface Handler {
 }
 
 /**
- * Cloudflare or a proxy normally sets these, so an application may trust them. Cloudflare Access's
- * token is signed, and can stay.
+ * The headers that we remove from each request. Cloudflare or a proxy normally sets them, so an
+ * application may trust them, but here a client could have forged them. Cloudflare Access's token
+ * is signed, and can stay.
  */
 const FORGEABLE = /^(cf-(?!access-jwt)|x-forwarded-|(forwarded|x-real-ip|true-client-ip)$)/
 const WARNING_INTERVAL_MS = 60_000
@@ -88,8 +89,9 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
 }
 
 /**
- * workerd keeps a closed socket until the client answers, so a stranger could use up the file
- * descriptors of even a closed edge. Aborting the request is the only way to drop the connection.
+ * Drops the connection of a refused socket if its client does not answer our close frame. workerd
+ * would keep that connection open, so even a client without any credentials could use up the
+ * server's file descriptors. Aborting the request is the only way to drop it.
  */
 async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): Promise<void> {
   await scheduler.wait(CLOSE_MS)

@@ -16,8 +16,9 @@ const API_PATH = /^\/(api|auth)(\/|$)/
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
 /**
- * The site's own error page, or else the page of a single-page application. Cloudflare serves each
- * page without its extension.
+ * The pages to try, in order, when a browser navigates to a path that nothing serves: the site's
+ * own error page, and then the index page of a single-page application. Cloudflare serves each page
+ * without its extension.
  */
 const FALLBACK_PAGES = [
   { path: '/404', status: 404 },

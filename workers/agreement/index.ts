@@ -1,5 +1,6 @@
-// The routes of agreements. The Worker admits a peer just as it would to the room, and connects it
-// to the room's *log*, the Durable Object that orders proposals and stores decisions.
+// The routes of agreements, with which the peers of a room decide on proposals together. The Worker
+// admits a peer just as it would to the room, and connects it to the room's *log*, the Durable
+// Object that orders proposals and stores decisions.
 
 import {
   AGREEMENT_SETTINGS,
@@ -70,7 +71,10 @@ export const agreement: EdgeFeature = {
   },
 }
 
-/** Returns undefined unless the room may have an agreement. */
+/**
+ * Returns the room's log, or undefined unless the edge's settings allow this room an agreement. The
+ * `tag` is derived from the room's password, and each tag has a log of its own.
+ */
 function findLog(c: EdgeContext): LogStub | undefined {
   const env = c.env as Bindings
   const room = c.req.param('room') ?? ''

@@ -1,5 +1,8 @@
-// Routes for attachments that expire. Those of a document have routes of their own, which check
-// the document's rules and then use the handlers that this file exports.
+// Routes for attachments that expire. An attachment is a file that a client encrypts and uploads in
+// chunks, and that is stored in a Durable Object of its own.
+//
+// Attachments that belong to a document have separate routes (workers/documents/attachments.ts),
+// which check the document's rules and then use the handlers that this file exports.
 
 import {
   ATTACHMENT_BUDGET_SCALE,
@@ -44,7 +47,7 @@ const done = { 204: { description: 'Done' } }
 export const ATTACHMENT_ROUTES = {
   put: {
     description: 'Chunks are uploaded from the last to the first, and may be repeated.',
-    // Under load, files wait so that messages need not.
+    // An overloaded edge refuses low-priority requests first, so uploads make way for messages.
     priority: 'low',
     path: chunkPath,
     query: {
@@ -127,7 +130,8 @@ export async function putChunk(
     case 'unexpected':
       return refuseLostUpload(c)
     case 'quota':
-      // With status 429, a client would take this for the reason why its other requests are late.
+      // Other quota errors have status 429, which a client takes as the reason why its other
+      // requests are late. This quota affects only attachments, so we use 409.
       return refuse(c, 409, 'quota', `${result.problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
   }
 }
@@ -151,7 +155,10 @@ function expiringAttachment(c: EdgeContext): Attachment {
   return getAttachment(c.env, c.get('network'), c.req.param('attachment') ?? '')
 }
 
-/** A user's attachments are theirs on every device, and under every identity. */
+/**
+ * Returns the name under which an attachment records who may delete it. We use the user id if there
+ * is one, so that the user can still delete it after their peer id has been replaced.
+ */
 function uploaderName(c: EdgeContext): string {
   const userId = c.get('userId')
   return userId === undefined ? `peer ${peerIdText(c.get('pass').subject)}` : `user ${userId}`

@@ -1,6 +1,9 @@
-// The keys and state that the Worker needs to issue and check passes, with which peers prove their
-// identity. The *ring* holds the keys of the current and the previous secret. Deriving them takes
-// several hashes, so they are cached until the secrets change.
+// The keys and state that the Worker needs to issue and check passes. A *pass* is the credential
+// that a peer gets by signing a challenge from the edge, and solving a proof of work if the
+// challenge demands one.
+//
+// The *ring* holds the keys of the current and the previous secret. Deriving them takes several
+// hashes, so they are cached until the secrets change.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import {
@@ -32,8 +35,8 @@ export interface AdmissionContext extends PassIssuer {
   readonly isCalm: (nowMs: number) => boolean
 }
 
-// This state is per isolate, so each isolate sees only its share of the load and of the spent
-// challenges.
+// `spent` remembers the challenges that have been answered, so that they cannot be replayed. Both
+// values are per isolate, so each isolate sees only its share of the challenges and of the load.
 const spent = new ReplayCache()
 const load = new PassLoad()
 

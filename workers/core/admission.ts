@@ -1,5 +1,10 @@
 // Authenticates peers by checking the pass that a request presents, and issues passes to peers that
-// have none.
+// have none. A *pass* is a temporary credential which confirms that the caller owns a peer id.
+//
+// To get one, a client signs a challenge (`passChallenge`), solves its proof of work, and sends the
+// result as a *pass request* (`issuePass`). Each address gets a few *free* passes per hour, which
+// need no proof of work. access/route-access.ts checks passes through `authenticateRequest` and
+// `authenticateSocket`.
 //
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser
 // histories.
@@ -166,6 +171,8 @@ export async function authenticateSocket(
     return [400, 'bad-request', 'the upgrade offers no valid join']
   }
 
+  // The client's join frame holds its session secret. We replace that with the session id derived
+  // from it, because the other members of the room will see this field.
   const session = await deriveSessionId(hash, join.peer, join.session)
   c.set('join', { ...join, session })
 

@@ -1,5 +1,7 @@
 // Charges the storage writes of a request to the caller's daily budget (see
-// protocol/core/edge/budget/machine.ts).
+// protocol/core/edge/budget/machine.ts). Route handlers call `pay` or `paidWrite`, or pass the
+// result of `getPayer` to the Durable Object that does the writing. A *payer* is the number of a
+// budget account, derived from a user id or an IP address.
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
@@ -17,7 +19,8 @@ const ACCOUNTS_PER_RANGE = 8
  */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const payer = await getRequestPayer(c.req.raw, c.env, userId)
-  // The reserve lets a user recover from a theft even after the thief has used up the budget.
+  // A thief with a stolen device may have used up the user's budget. Requests that recover from the
+  // theft may therefore also draw on a small reserve.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
@@ -35,8 +38,12 @@ export async function getRequestPayer(request: Request, env: Env, userId?: strin
 }
 
 /**
- * One home often has the 256 subnets of a /56, and anyone can get a /48. So all subnets of a /48
- * share a few accounts, and each /56 in it reaches only two of them, which leaves the others to its
+ * Returns the name of the account that an address is charged to. An IPv4 address has an account of
+ * its own.
+ *
+ * An IPv6 client could get any number of budgets by changing its address, because one home often
+ * has the 256 subnets of a /56, and anyone can get a /48. All subnets of a /48 therefore share a
+ * few accounts. Each /56 uses only two of them, so that one home cannot exhaust those of all its
  * neighbours.
  */
 function accountNameFor(address: string): string {

@@ -148,7 +148,8 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
       setSocketRefusal(c.req.raw, route.socketRefusal)
     }
 
-    // The rehearsal at startup (warm-up.ts) must not look like a request, or reach the application.
+    // At startup, warm-up.ts sends a fake join through this code so that V8 compiles it. That
+    // rehearsal must not set the isolate's start time, or call the application's hook.
     if (!isRehearsal(c)) {
       isolate() // The first request sets the isolate's start time.
       if (authorize !== undefined) {
@@ -188,7 +189,11 @@ function checkMiddleware(findProblem: EdgeParts['findProblem']) {
   }
 }
 
-/** Lets `waypost/server` and the backend's Durable Object call this edge without a network. */
+/**
+ * Publishes the edge's fetch handler under a global key. The application's server code
+ * (`waypost/server`) and the Durable Object that acts for it can then call the edge directly if
+ * they run in the same Worker. Such a call passes its access rights along, and needs no token.
+ */
 function serveLocally(worker: ReturnType<typeof createEdge>): void {
   const context = { waitUntil } as ExecutionContext
   const localEdge: LocalEdge<Request, Response> = (request, env, access) => {

@@ -26,6 +26,7 @@ export interface RefusalOptions {
   readonly detail?: string
 }
 
+/** A refusal that has not been turned into a response yet. Spread it into `refuse`. */
 export type HttpRefusal = readonly [
   status: ErrorStatus,
   code: string,
@@ -63,13 +64,17 @@ const AMBIGUOUS_CODES: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misc
  */
 export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
 
+/** The style of refusal for each request from a third-party client. Waypost's have no entry. */
 const socketRefusals = new WeakMap<Request, SocketRefusal>()
 
 export function setSocketRefusal(request: Request, style: SocketRefusal): void {
   socketRefusals.set(request, style)
 }
 
-/** Returns the refusal in the form that the caller can read: as JSON, or through a socket. */
+/**
+ * Returns the refusal in the form that the caller can read, which is JSON for an HTTP request and a
+ * short-lived socket for an upgrade.
+ */
 export function refuse(
   c: Context,
   ...[status, code, message, options = {}]: HttpRefusal

@@ -60,8 +60,8 @@ export class SharedLoads<T> {
       }
     }
 
-    // Requests cannot share a promise, because the runtime ties each promise to the request that
-    // created it.
+    // If another request is loading the value, we poll for its outcome. We cannot await its
+    // promise, because the runtime ties each promise to the request that created it.
     for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
       if (waitedMs >= LOAD_MS_MAX) {
         throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)

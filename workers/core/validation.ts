@@ -69,8 +69,8 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
 }
 
 /**
- * A request without a Content-Type counts as binary, because browsers can send such a request
- * cross-origin without a preflight.
+ * Returns the media type of the request's body. A request without a Content-Type counts as binary,
+ * so that clients can omit the header and spare the browser a CORS preflight.
  */
 export const getMediaType = (c: EdgeContext) =>
   c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
@@ -137,7 +137,10 @@ export async function readBody(
   return body ?? refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
 }
 
-/** A request can make us allocate this much before it has sent any of its body. */
+/**
+ * The size of the buffer for each read. It is allocated before the data arrives, so a request can
+ * make us hold this much without sending any of its body.
+ */
 const CHUNK_BYTES = 32 * KIB
 
 /** This file is also compiled with the standard types, which lack workerd's extension. */

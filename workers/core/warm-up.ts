@@ -57,14 +57,14 @@ export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
 }
 
 async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
-  // The check below throws. To locate an error while the module's top level is on the stack, V8
-  // would compile the whole script again, which costs more than the rehearsal. So we first leave
-  // it.
+  // At startup, the check below throws. If that happened while the module's top level is still on
+  // the stack, V8 would compile the whole script again to locate the error, which costs more than
+  // the rehearsal. Awaiting once lets the top level finish first.
   await Promise.resolve()
 
-  // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There
-  // is no API that tells us whether we are in one, so we try an operation that Workers allow only
-  // there.
+  // An application may create the edge inside a request. A rehearsal there would use up that
+  // request's CPU time and erase real counts. No API tells us whether we are in a request, so we
+  // ask for a random number, which Workers allow only there.
   const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
   if (isInRequest) {
     return
@@ -108,8 +108,9 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
 }
 
 /**
- * A new visitor also sends a pass request, in base64url. One of each form gets as far as the last
- * check, which is that of its signature.
+ * A new visitor's join includes a request for a pass, the credential that proves its peer id. We
+ * rehearse both forms of that request, for ephemeral and for persistent identities. Each consists
+ * of a valid challenge and zeros, which takes it as far as the last check, that of its signature.
  */
 async function rehearsePassRequest(
   c: EdgeContext,

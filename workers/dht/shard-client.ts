@@ -1,5 +1,11 @@
 // Sends requests to a network's shards, starting with the region nearest to the caller. Each
 // isolate caches the shard tree, and learns about new splits from redirects.
+//
+// A *shard* is a Durable Object that stores a range of the DHT's keys. A full shard splits, so the
+// shards form a tree. Each region has its own copy of the DHT, which is called a *site*.
+//
+// `RegionQuery` and `ShardQuery` decide which shards to call, and do no I/O. This file makes their
+// calls in rounds and feeds the answers back, until every request has its answer.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'

@@ -1,6 +1,9 @@
 // Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards.
 // Reads try the isolate's memory, then the data centre's cache, and finally the shards. Each step
 // is about a hundred times slower than the previous step.
+//
+// *Shards* are the Durable Objects that store the DHT. They hold immutable *values*, and *signed
+// records* that their owners can replace, such as names and the announcements of peers' addresses.
 
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeSource } from '../../protocol/dht/client-source.ts'

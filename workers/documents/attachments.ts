@@ -1,9 +1,10 @@
-// Routes for the attachments of a document. Every request needs a token that may open the
-// document. Uploading and deleting also need the access key of a current writer, while for a
-// download the reference is enough, so that it also works in a message.
+// Routes for the attachments of a document. Every request needs a token that may open the document.
+// Uploading and deleting also need an *access key*, the secret that proves that the caller is one
+// of the document's current writers. A download needs only the attachment's id in addition to the
+// token, so that a reference to an attachment also works when it is sent in a message.
 //
-// The document's object *adopts* a finished upload, which then lives as long as the document. A
-// *detached* attachment is erased after a week, unless it is adopted again.
+// The document's Durable Object, its *log*, *adopts* a finished upload, which then lives as long as
+// the document. A *detached* attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
@@ -37,7 +38,10 @@ const headers = {
   [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlBytes(SIZES.hash)),
 }
 
-/** Restoring an attachment pays for its header, alarm and listing, and for detaching it again. */
+/**
+ * What restoring an attachment costs in the storage budget. It covers the rows of its header, alarm
+ * and listing, and those of detaching it again later.
+ */
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
 export function attachmentRoutes(document: DocumentAddressing): Routes {

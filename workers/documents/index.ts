@@ -3,6 +3,9 @@
 //
 // A user's *catalogue* is the private document that lists all the others. Its object also stores
 // the *shares*, which announce the documents that the user has not opened yet.
+//
+// A document's *log* is the Durable Object that stores it. A room can have a document of its own,
+// which is open to the users who may join that room.
 
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
@@ -98,8 +101,9 @@ export const documents: EdgeFeature = {
 }
 
 /**
- * Returns the room whose document the request concerns. Only routes that declare the parameter have
- * validated it, and check the user's access against it.
+ * Returns the room whose document the request concerns, if any. We ignore the `room` parameter on
+ * routes that do not declare it, because there it has neither been validated nor checked against
+ * the user's access.
  */
 export function requestedRoom(c: EdgeContext): string | undefined {
   const isDeclared = c.get('route')?.query?.room !== undefined
@@ -109,8 +113,10 @@ export function requestedRoom(c: EdgeContext): string | undefined {
 }
 
 /**
- * Tells the features that the caller has been refused a room's document, without waiting. A refusal
- * in a network that the token is not for says nothing about the user's access.
+ * Called when the caller has been refused a room's document. The user may still have the document's
+ * key from earlier, so we notify the features in the background, and one of them can withdraw it.
+ * We skip that if the token is for another network, because the refusal then says nothing about the
+ * user's access to this room.
  */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
   const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
@@ -123,8 +129,9 @@ export function reportRoomDenial(c: EdgeContext, room: string | undefined): void
 }
 
 /**
- * The room is part of the object's name, so a room's document cannot be reached with access to
- * another room, or to its id.
+ * Returns the name of a document's Durable Object. For a room's document, the name includes the
+ * room. A caller whose token covers only another room, or only the document's id, thus reaches a
+ * different object.
  */
 function logObjectName(c: EdgeContext, id = c.req.param('id'), room = requestedRoom(c)): string {
   const name = room === undefined ? id : `${id}/${room}`
@@ -148,7 +155,10 @@ async function deriveCatalogueId(peer: Uint8Array): Promise<string> {
   return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
 }
 
-/** Every user may open their own catalogue, so it needs no scope. */
+/**
+ * Returns what the caller's token must cover: the room for a room's document, and otherwise the
+ * document itself. Every user may open their own catalogue, so for that it returns undefined.
+ */
 async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
   const room = requestedRoom(c)
   if (room !== undefined) {
@@ -160,7 +170,10 @@ async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string |
   return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
 }
 
-/** Derives the connection id from the tab's secret, as a room does, so that nobody can copy it. */
+/**
+ * Returns the id that identifies this connection to the document's other members. As in a room, it
+ * is derived from a secret of the client, so that no other client can claim the same id.
+ */
 async function deriveConnectionId(c: EdgeContext): Promise<string> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   const secret = join?.session ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES))

@@ -1,9 +1,13 @@
-// Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must
-// have the mailbox id as its subject. Senders need no pass, because each envelope carries its own
-// proof.
+// Finds the mailbox that a request addresses, and declares who may use it. The routes in this
+// folder share these helpers.
 //
-// Each device of an identity has a *slot* with its own mailbox object. The mailbox in slot 0 also
-// stores the list of devices, which is called the roster.
+// A mailbox's id is the peer id of its owner. The owner authenticates with a *pass*, the credential
+// that proves that peer id. Senders need no pass, because each *envelope* (an encrypted message)
+// carries either a proof of work, or proof of an *access key* that the owner gives to its contacts.
+//
+// All devices of a user share one identity, and thus one peer id. Each device has a numbered *slot*
+// with its own mailbox object. The mailbox in slot 0 also stores the list of devices, which is
+// called the *roster*.
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
@@ -54,7 +58,10 @@ export interface MailboxStub extends LeaseStub {
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
-  /** Stores a publication of prekeys, and returns how many one-time prekeys the mailbox now has. */
+  /**
+   * Stores the owner's prekeys, which are the public keys with which senders encrypt a first
+   * message. Returns how many one-time prekeys the mailbox now has.
+   */
   publish(publication: Uint8Array, payer: Payer): Promise<number>
   isOwnerOffline(): Promise<boolean>
   opened(): Promise<boolean>
@@ -106,8 +113,9 @@ export interface Bindings extends Env {
 }
 
 /**
- * Nobody writes to the application's server, so it never gets an access key. It counts as
- * everyone's contact instead, and does no proof of work.
+ * Returns true if the sender is the application's server. Senders normally get an access key in a
+ * message from the recipient, but nobody sends mail to the server. Mailboxes therefore treat it as
+ * a contact, which needs no proof of work.
  */
 export function isFromBackend(c: EdgeContext): boolean {
   return c.get('userId') === SERVER_USER_ID
@@ -143,9 +151,10 @@ export function mailboxInList(c: EdgeContext, devices: readonly ListedDevice[], 
 }
 
 /**
- * Makes a route of a mailbox's owner refuse a user who does not have the key of that mailbox's
- * device. All of a user's devices have the identity's key, so without this check a stolen device
- * could read another's envelopes or replace its prekeys.
+ * Wraps an owner's route so that it also checks which device is calling. All of a user's devices
+ * have the identity's key, so with a pass alone a stolen device could read another's envelopes or
+ * replace its prekeys. Each device therefore also presents its own secret key, whose hash is its
+ * device id.
  */
 export function withDeviceCheck(route: Route): Route {
   if (route.access !== OWNER) {
@@ -161,8 +170,8 @@ export function withDeviceCheck(route: Route): Route {
     const named = c.req.query('device')
     const [first] = named === undefined ? await addressedMailbox(c).stub.devices() : []
 
-    // The first mailbox may hold mail for the user's next device, which its former device could
-    // decrypt.
+    // After its device has been removed, the first mailbox may collect mail for the user's next
+    // device. The removed device could decrypt that mail, so it must not get in.
     if (first?.isRemoved) {
       return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
     }

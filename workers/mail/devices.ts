@@ -40,7 +40,8 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
     issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
   }
 
-  // Only a full list is worth the requests that find out which devices are offline.
+  // If the list is full, the new device may replace one that is offline. Finding those takes a call
+  // to every device's mailbox, so we first try without them.
   let admission = await mailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
   if (admission.kind === 'refused' && admission.reason === 'too-many-devices') {
     const offlineIds = await findOfflineDevices(c, owner)
@@ -48,11 +49,15 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
   }
 
   if (admission.kind === 'reused') {
-    // The envelopes stay, because they were kept for the user's next login.
+    // The slot belonged to a device that was removed, so we delete that device's prekeys, the
+    // public keys that senders encrypt to. The envelopes stay, because they were kept for the
+    // user's next login.
     await mailbox(c, owner, admission.slot).deletePrekeys()
   }
 
-  // A device that has replaced another must not find that one's mail in its mailbox.
+  // A device that has replaced another must not find that one's mail in its mailbox. The device
+  // stays in `unclearedIds` until we have emptied the mailbox, so its next request repeats this
+  // step if it fails.
   if (admission.kind !== 'refused' && admission.roster.unclearedIds?.includes(id)) {
     const { enrolledAtMs } = admission.roster.devices[admission.slot] as ListedDevice
     await mailbox(c, owner, admission.slot).clearFor(enrolledAtMs)
@@ -133,8 +138,9 @@ export const devices: DeviceStore = {
   },
 
   async retire(c, owner) {
-    // The first mailbox takes the requests that name no device, so it must refuse them even if its
-    // own device was removed earlier.
+    // The identity has been replaced, so none of its mailboxes may accept mail. Requests that name
+    // no device go to the first mailbox. We close that one explicitly, because the loop below
+    // misses it if its device was removed earlier.
     await mailbox(c, owner).vacate('identity-replaced')
 
     for (const { id } of await devices.list(c, owner)) {

@@ -1,5 +1,6 @@
-// HTTP routes for a mailbox's envelopes. Anyone can send an envelope, but only the owner can read
-// and delete them.
+// HTTP routes for a mailbox's *envelopes*, the encrypted messages that it stores. Anyone can send
+// an envelope, in a request that is called a *put*, but only the owner can read and delete them.
+// Each of the owner's devices has its own mailbox object, which admission.ts finds.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { MailRefusal } from '../../protocol/mail/frames.ts'
@@ -156,7 +157,8 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 
 /**
  * Finds the mailbox for a put. Returns a refusal if the sender's list of devices is out of date,
- * and undefined if the owner has no such device.
+ * and undefined if the owner has no such device. A sender encrypts one envelope for each device, so
+ * with an outdated list it would miss a new device or write to a removed one.
  */
 async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response | undefined> {
   const { listVersion, device } = c.req.query()
@@ -178,7 +180,10 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response 
   return device === undefined ? addressedMailbox(c).stub : mailboxInList(c, listing.all, device)
 }
 
-/** This request is idempotent: an envelope is only stored once. */
+/**
+ * Stores a batch of envelopes. The request is idempotent, because a mailbox stores each envelope
+ * only once.
+ */
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const stub = await recipientMailbox(c)
   if (stub instanceof Response) {

@@ -1,5 +1,10 @@
 // The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules
 // that say who may send to it.
+//
+// *Prekeys* are public keys that the owner publishes in advance, so that a sender can encrypt a
+// first message while the owner is offline. A *one-time* prekey is handed out, or *drawn*, only
+// once. A sender that has one of the owner's *access keys* is a contact. Any other sender is a
+// *stranger*, and must do a proof of work.
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
@@ -214,8 +219,9 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * For how long after a removal senders mail everything. A removed device loses its links within
- * seconds, but a sender that is reconnecting learns of that later.
+ * A device that has been removed may still be in rooms, where it could receive messages over links.
+ * For this long after a removal, we therefore tell senders to use only the mailboxes. The device
+ * loses its links within seconds, but a sender that is reconnecting learns of that later.
  */
 const MAIL_ONLY_MS = MINUTE_MS
 

@@ -96,9 +96,9 @@ async function storeSubscription(
     return refuseUnknownDevice(c)
   }
 
-  // The cost of subscribing includes the cost of deleting the subscription later. The
-  // subscription's bytes are covered by the cost of the mailbox, because each subscription replaces
-  // the previous one.
+  // We charge the storage budget only for subscribing, and include the cost of deleting the
+  // subscription later. The subscription's bytes are covered by the cost of the mailbox, because
+  // each subscription replaces the previous one.
   if (subscription !== null) {
     await pay(c, ownerCost(3))
   }

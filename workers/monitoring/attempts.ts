@@ -1,11 +1,13 @@
-// Collects reports of direct connection attempts, and tells clients which attempts to skip. As part
-// of its regular report (isolate-report.ts), an isolate sends the attempts to the metrics service
-// and receives the list of attempts to skip. No request therefore waits for the service.
+// Collects reports of whether direct WebRTC connections opened, and tells clients which attempts to
+// skip because they rarely work between two internet providers and types of NAT. As part of its
+// regular report (isolate-report.ts), an isolate sends the attempts to the metrics service and
+// receives the list of attempts to skip. No request therefore waits for the service.
 //
-// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client
-// passes its ticket to the peer, and the peer includes that ticket when it reports the attempt. As
-// a result, neither end can claim a different provider, or vote on behalf of many networks. A
-// ticket is bound to `tab`, the connection id of its endpoint.
+// Clients could lie about their providers, so the bootstrap response gives each *endpoint* (one
+// running client, such as a tab) a signed *ticket* that names its provider and address prefix. A
+// client passes its ticket to the peer, and the peer includes that ticket when it reports the
+// attempt. As a result, neither end can claim a different provider, or report on behalf of many
+// networks. A ticket is bound to `tab`, the connection id of its endpoint.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -75,8 +75,8 @@ export function countExchange({ request, response, env, context }: Exchange): vo
     }
   }
 
-  // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a
-  // new one.
+  // `flushAtMs` lies in the past if no report is scheduled. The same is true if the platform has
+  // ended the request that was to send one, so in both cases we schedule a new report.
   const isFlushPending = Date.now() <= flushAtMs
   if (isFlushPending || MONITORING_URL.test(request.url)) {
     return
@@ -92,8 +92,9 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   flushAtMs = atMs
 
   const flush = async () => {
-    // The report is charged to the request that scheduled it. Determining that request's payer
-    // fails only if the edge's settings are invalid.
+    // Storing the report is charged to the storage budget of the request that scheduled it.
+    // Determining that request's account, its *payer*, fails only if the edge's settings are
+    // invalid.
     const payer = await getRequestPayer(request, env).catch(() => NOBODY)
 
     // An operator's request may have sent the report early.

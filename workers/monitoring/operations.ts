@@ -128,6 +128,7 @@ export const operationRoutes: Routes = {
 
 async function deploymentMetrics(c: EdgeContext): Promise<Response> {
   const { range = 'hour', until } = c.req.query()
+  // Send this isolate's pending counts first, so that the answer includes them.
   await flushMetrics(c.env)
 
   const untilMs = until ? Number(until) : undefined

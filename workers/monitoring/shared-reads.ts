@@ -20,9 +20,9 @@ export const SHARED_FOR_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const ANSWERS_MAX = 64
 /**
- * How many of one request's loads may use the Cache API. Each makes up to two calls, and the Free
- * plan allows a request 50, including those of `fetch()`. Only an event stream gets this far. Its
- * later loads are still shared within the isolate.
+ * The Free plan allows a request 50 calls of the Cache API and `fetch()` together, and each load
+ * makes up to two. After this many loads, a request therefore bypasses the Cache API. Only an event
+ * stream lives long enough for that, and its later loads are still shared within the isolate.
  */
 const CACHED_LOADS_MAX = 20
 
@@ -59,7 +59,8 @@ export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
     return false
   }
 
-  // Unless the view is open, the route's access check has recorded this use of the token.
+  // Each use of the admin token must appear in the audit log. The route's access check normally
+  // records it, but that check ignores the token if NETWORK_VIEW is `open`.
   if (isViewOpen(c)) {
     await recordAdminRequest(c)
   }

@@ -1,13 +1,12 @@
-// Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these
-// routes.
+// The edge's part in private messaging, which hides who talks to whom by sending each message
+// through a chain of peers. Those peers are the *hops*, and a hop's *layer* is its position in a
+// chain. The edge keeps a directory of the hops, and mailboxes for private messages. The packets
+// that hops forward to each other never pass through these HTTP routes.
 //
 // Every peer reads the whole directory, so a request reveals nothing about whom the peer talks to.
-// The mailboxes use mail's Durable Objects under separate ids, so ordinary mail never sees a
-// private message and never sends a receipt for one.
-//
-// *Hops* are the peers that forward private messages, and a *cell* is the fixed-size packet that
-// they forward. The last hop of a route, the delivery hop, puts a message into the recipient's
-// mailbox if the sender asks for that.
+// The last hop of a chain, the *delivery hop*, puts a message into the recipient's mailbox if the
+// sender asks for that. The mailboxes use mail's Durable Objects under separate ids, so ordinary
+// mail never sees a private message and never sends a receipt for one.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -41,7 +40,10 @@ import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
 
-/** A hop has one key for the current period, and possibly another for the next. */
+/**
+ * A *record* is one of a hop's signed public keys. A hop has one for the current period, and
+ * possibly another for the next.
+ */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
 /**
@@ -225,8 +227,9 @@ function mailboxAt(c: EdgeContext, id: string): MailboxStub {
 }
 
 /**
- * Stores an envelope that a delivery hop forwards. The sender never contacts the edge about it, so
- * it learns of the success from an id in the directory, which everyone reads.
+ * Stores an envelope (an encrypted message) that a delivery hop forwards. The sender would reveal
+ * itself by asking the edge whether its envelope has arrived. We therefore confirm the delivery by
+ * adding an id to the directory, which everyone reads.
  */
 async function putForUser(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
@@ -247,8 +250,8 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 
   const [stored] = result.ok ? result.stored : []
 
-  // The sender's access proof does not cover the time to live, so we check that the hop has not
-  // shortened the envelope's lifetime.
+  // The sender does not authenticate the envelope's time to live, so a hop could shorten it to make
+  // the message vanish. We confirm the delivery only if the envelope has its full lifetime.
   const expiryMinMs = Date.now() + MAIL_TTL_MS - EXPIRY_TOLERANCE_MS
   const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
 

@@ -1,5 +1,7 @@
-// The routes behind the login handler of `waypost/server`. They use only the user's shard of the
-// directory, so a page load never wakes the backend's object.
+// The routes that the login handler of `waypost/server` calls to track and end users' logins. They
+// keep their state in the user's *shard*, the Durable Object that holds that part of the user
+// directory. An ordinary page load thus never wakes the single object that acts for the
+// application's server.
 //
 // Every time in a request is by the application's clock, which also dates its logins and tokens.
 //
@@ -20,7 +22,7 @@ const commonOptions = {
   bytesMax: BODY_BYTES_MAX,
 } as const
 
-/** Revocations are never shed, so that no flood can delay them. */
+/** An overloaded edge never refuses critical requests, so no flood can delay a revocation. */
 const revocationOptions = { ...commonOptions, priority: 'critical' } as const
 
 const VisitBody = s.object({
@@ -91,7 +93,8 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = c.get('body') as Visit & { userId: string }
   const outcome = await getUserShard(c, userId).visit(userId, visit)
 
-  // A replacement begins by ending the other logins, so that a thief cannot disturb it.
+  // The user wants to replace their identity key, usually because a device was stolen. We first
+  // revoke the access of all other logins, so that the thief cannot disturb the replacement.
   if (outcome.kind === 'admitted' && visit.wantsReplacement) {
     await revokeAccess(c, {
       userId,
@@ -138,7 +141,8 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
 async function revoke(c: EdgeContext): Promise<Response> {
   const { userId, nowMs } = c.get('body') as s.TypeOf<typeof UserBody>
 
-  // A token from this very millisecond may already carry the old rights.
+  // A token that was issued in this very millisecond may still carry the old rights, so we revoke
+  // it too.
   await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: nowMs + 1 })
 
   return c.json({})

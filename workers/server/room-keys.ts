@@ -25,8 +25,9 @@ import { invalidateCachedUser } from '../users/index.ts'
 import { runJob } from './jobs.ts'
 
 /**
- * The backend's own writes skip the budgets, so the user who causes them pays: for the document's
- * object, and for its roster there and in the backend.
+ * The backend's own writes are not charged to any storage budget, so we charge the user who causes
+ * them. Creating a room's document writes the document's object, and its list of members both there
+ * and in the backend. A *rotation* replaces the document's key.
  */
 const COSTS = {
   room: { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX },
@@ -108,7 +109,8 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
     return answer
   }
 
-  // After a theft, the owner must be able to read although the thief has used up the budget.
+  // Locking out a thief rotates the key, and the thief may have used up the user's storage budget.
+  // The user must still get the new key, so this payment may use the reserve for recovery.
   if (answer.due === 'rotation') {
     c.set('mayUseReserve', true)
   }
@@ -118,8 +120,10 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
 }
 
 /**
- * The first check may have used a cache, or come before a revocation whose rotation is already
- * over. The backend now has the user on record, so a revocation after this check rotates the key.
+ * Checks the caller's access a second time, before we hand over the key. The first check may have
+ * used a stale cache entry. The user may also have been revoked since then, with a rotation that
+ * finished before we fetched the key. The backend has now recorded that the user holds the key, so
+ * any revocation after this second check rotates it again.
  */
 async function checkAccessAgain(
   c: EdgeContext,
@@ -139,7 +143,11 @@ async function checkAccessAgain(
   return refusal
 }
 
-/** The backend's own refusals must not look as if the user had been refused. */
+/**
+ * Turns an error of the backend into a response. The backend is itself a client of the edge, and
+ * may have been refused. Passing such an error on would tell the user that they had lost access, so
+ * we report most errors as `edge-busy`.
+ */
 function refuseFailure(c: EdgeContext, error: unknown): Response {
   if (!(error instanceof WaypostError) || error.code === 'quota') {
     throw error

@@ -1,5 +1,9 @@
 // Attributes the edge's work to the request, object and method that caused it, and tracks how long
 // each object is awake.
+//
+// This is part of the simulated Cloudflare (platform.ts). `invocations` tells any code which
+// request or event it is running for, and `ledger` adds up what Cloudflare would bill. Importing
+// this file also patches `WebSocket.accept` and `ReadableStream`.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type Counter, Ledger, type Usage } from '../../protocol/testing/ledger.ts'

@@ -1,6 +1,8 @@
 // The fixed limits that Cloudflare enforces and a local workerd does not. The daily quotas are in
 // protocol/testing/ledger.ts. Sources, as of 2026-12-28, all at developers.cloudflare.com:
 // /workers/platform/limits, /workers/platform/known-issues and /durable-objects/platform/limits.
+//
+// The simulated Cloudflare (platform.ts) enforces them by wrapping the runtime's own functions.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { KIB } from '../../protocol/core/base/units.ts'

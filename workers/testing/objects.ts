@@ -190,7 +190,8 @@ export class ObjectHost extends DurableObject {
   }
 
   override async alarm(...args: unknown[]): Promise<void> {
-    // This is workerd's own alarm, and we have already run or deleted it.
+    // After the clock has jumped, `runDueAlarm` runs alarms early, but workerd may still fire its
+    // own. If our record shows no alarm, this one has already run or been deleted.
     if (this.#object.alarmAtMs === null) {
       return
     }

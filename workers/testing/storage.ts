@@ -1,6 +1,9 @@
 // Meters the storage of one object, enforces the plan's storage limits, and keeps the object's
 // alarm on the test's clock. SQL rows are counted by workerd itself. Key-value operations count one
 // row per key, and `setAlarm()` counts one written row.
+//
+// This is part of the simulated Cloudflare (platform.ts). objects.ts calls `meterStorage` before it
+// creates an object, which replaces the methods of that object's storage with counting wrappers.
 
 import { checkLimits, count, invocations, ledger, type ObjectRecord } from './accounting.ts'
 import { clock } from './clock.ts'

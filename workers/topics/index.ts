@@ -1,5 +1,5 @@
-// The routes of topics. The Worker admits a subscriber just as it admits a room member, and then
-// finds a relay object with spare capacity.
+// The routes of topics, which deliver published messages to many subscribers. The Worker admits a
+// subscriber just as it admits a room member, and then finds a relay object with spare capacity.
 //
 // Relay objects are the Durable Objects that distribute a topic's messages. They form a tree, in
 // which each has a name called its *node*. A full object redirects a new subscriber to a child.
@@ -99,7 +99,8 @@ export const topics: EdgeFeature = {
       errors: { 400: ['bad-name'] },
       handler: subscribe,
       objectOf: (c) => {
-        // A lease is renewed at the object that holds the socket, whose node begins the lease's id.
+        // A subscriber must renew its socket's authorization, its *lease*, at the relay object that
+        // holds the socket. The lease's id begins with that object's node.
         const [node = ''] = (c.req.query('lease') ?? '').split(':')
         return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
       },
@@ -171,7 +172,8 @@ async function joinTree(
 
     const redirectJson = response.headers.get(RELAY_HEADER.redirect)
     if (redirectJson === null) {
-      // Only a redirect renews the cache, so that an entry expires even while it is being used.
+      // This object has answered the upgrade. We cache its node only if a redirect led us here. If
+      // every subscriber renewed the entry, it would never expire while the topic is busy.
       if (redirect !== undefined) {
         lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
       }

@@ -3,6 +3,10 @@
 //
 // A *closed* edge requires a token, which names the user. The caller's *pass* proves its identity.
 // The directory says which identity belongs to which user, and which tokens are revoked.
+//
+// The core calls `admitUser` for every authenticated peer. The directory is spread over Durable
+// Objects called *shards*, whose answers each isolate caches briefly. After a theft, a user can
+// *replace* their identity with a new one, and the directory remembers the old peer id.
 
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -84,7 +88,7 @@ export function callerMayReplace(c: EdgeContext): boolean {
   return mayReplaceIdentity(c.get('access') ?? {})
 }
 
-/** An entry with a note takes about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
+/** An entry takes up to about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
 const CACHED_MAX = 1_000
 /** Each user's entry and revocations, by user id. */
 const standings = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
@@ -129,7 +133,8 @@ export async function admitUser(
   const { userId } = access
   const id = peerIdText(peer)
 
-  // A device that has just been removed must neither delete anything nor reopen its mailbox.
+  // The cache may not show a recent revocation yet. A device that has just been removed must
+  // neither delete anything nor reopen its mailbox, so those requests bypass the cache.
   const concernsOwnMailbox = c.req.param('id') === id
   const needsFreshCheck = c.req.method === 'DELETE' || concernsOwnMailbox
   if (userId !== undefined && needsFreshCheck) {
@@ -143,7 +148,8 @@ export async function admitUser(
     )
   }
 
-  // The identity usually belongs to the token's user, which saves a second lookup.
+  // Find the user who has or had the caller's identity. That is usually the token's user, whose
+  // entry we already have, so the second lookup is rarely needed.
   let owner = standing?.entry
   if (owner?.id !== id) {
     owner = await readCached(c, owners, id, () => findOwnerEntry(c, id))
@@ -157,7 +163,7 @@ export async function admitUser(
     return userRefusal('identity-foreign')
   }
 
-  // A guest has no user whose tokens could have been revoked.
+  // A guest, whose token names no user, has no tokens in the directory that could be revoked.
   if (userId === undefined || standing === undefined) {
     return undefined
   }

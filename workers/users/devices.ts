@@ -1,5 +1,9 @@
 // Lists and removes the devices of the caller's identity. The list itself belongs to the feature
 // that provides a `DeviceStore`.
+//
+// An *identity* is the key pair, and thus the peer id, that all of a user's devices share. Removing
+// a device is also how a user locks out a thief who has stolen one. The thief can call the same
+// route, which is the reason for most checks in `removeDevice`.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { entryCost, isFresh } from '../../protocol/users/directory.ts'
@@ -82,8 +86,9 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   const listed = devices?.find((device) => device.id === deviceId)
   const wasListed = listed !== undefined
 
-  // Removing a device ends its login. A thief with an old login must not be able to end each new
-  // login of the owner.
+  // Removing a device ends its login. A thief with an old login could use that to end each new
+  // login of the owner, so a device that has just logged in can be removed only from a login that
+  // is recent too.
   const callerMs = c.get('access')?.loggedInAt?.getTime()
   const targetMs = listed?.loggedInAtMs
   if (callerMs && targetMs && !mayEndLogin({ callerMs, targetMs }, Date.now())) {
@@ -92,8 +97,9 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
   }
 
-  // Adding a device was charged for its removal too, so a thief cannot prevent that by using up the
-  // user's storage budget. Any other request is charged now.
+  // Removing a listed device costs nothing, because that was paid for when it was added. A thief
+  // thus cannot prevent the removal by using up the user's storage budget. Any other request is
+  // charged now.
   if (!wasListed) {
     await pay(c, entryCost(0))
   }
@@ -113,8 +119,9 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
 
   await store?.remove(c, identity, deviceId, 'device-removed')
 
-  // The removed device may have used up the user's allowances, so we restore them. That takes a
-  // token newer than the last revocation, or a thief could repeat it with the one that it has.
+  // The removed device may have used up the user's reserve of storage budget, or got the identity
+  // banned, so we undo both. We do that only if the caller's token is newer than the previous
+  // revocation. Otherwise a thief could refill the reserve repeatedly with one token.
   const hasRevokedMore = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
   if (wasListed && hasRevokedMore && !isSelf) {
     await restoreAllowances(c, entry.userId, { cause: 'tokens' })

@@ -3,6 +3,10 @@
 //
 // A *guest* is a caller whose token names no user. The *reserve* is the part of a user's storage
 // budget that is kept for recovering from a theft.
+//
+// An *identity* is the key pair, and thus the peer id, that all of a user's devices share. The
+// directory is spread over Durable Objects called *shards*. The shard of the user id holds the
+// user's entry, and the shard of the peer id holds a *claim*, which says whose identity that is.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -39,7 +43,8 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     return c.json({})
   }
 
-  // Otherwise a device could put its own login on another one's record.
+  // The caller must prove that it is the device that it names. Otherwise one device could record
+  // its own login in another device's entry.
   if (request.device !== (await provenDeviceId(c))) {
     return refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
@@ -52,7 +57,8 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     mayReplace: callerMayReplace(c),
   }
 
-  // The request was admitted through a cache, but a revoked thief must not touch the reserve.
+  // The access check used a cache, which may not show a recent revocation. We check again with
+  // fresh data, because a thief who has just been revoked must not be able to spend the reserve.
   const standing = await getUserShard(c, userId).standing(userId)
   if (isRevoked(applicant, standing)) {
     return refuse(c, ...userRefusal('token-expired'))
@@ -60,11 +66,13 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
 
   const before = standing.entry
 
-  // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
+  // After a theft, the user must be able to enrol a new device and a new identity even if the thief
+  // has used up the storage budget. A user who is already enrolled may therefore use the reserve.
   c.set('mayUseReserve', before !== undefined)
 
-  // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
-  // claim on the identity.
+  // The user's shard makes the real decision. We first apply the same rules to our copy of the
+  // entry, so that a refused enrolment writes nothing and leaves no claim on the identity. `enrol`
+  // returns the same object if nothing changes.
   let entry = enrol(before, applicant, request, Date.now())
   if (!isEnrolRefusal(entry) && entry !== before) {
     await pay(c, entryCost(c.get('bytes').length))
@@ -127,8 +135,9 @@ export async function enrolWithoutDevice(
 }
 
 /**
- * Mail does not show its sender's token. So we record which keys belong to guests, or a user could
- * pass for one by writing with a key that it never enrols.
+ * Records that a peer id belongs to a guest. The recipient of mail cannot see the sender's token,
+ * and asks the directory who the sender is. Without this record, a user could pose as a guest by
+ * sending mail with a key that they never enrol.
  */
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   const access = c.get('access')

@@ -3,6 +3,9 @@
 //
 // The directory maps each user id to the peer id of that user's *identity*, which all of the user's
 // devices share. A device *enrols* to enter itself and its identity there.
+//
+// To *vouch* for a newcomer is to give it a voucher, with which it can get a pass (the credential
+// that proves its peer id) without doing a proof of work.
 
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { KEYS_LENGTH, NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/users/directory.ts'

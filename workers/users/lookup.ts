@@ -1,5 +1,8 @@
 // Looks up a user in the directory, by user id or by peer id. The caller's token decides which of
 // the two lookups it may make.
+//
+// This is the handler of GET /v1/users. The directory maps each user id to the peer id of the
+// user's *identity*, which all of the user's devices share.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { allowedLookups } from '../../protocol/users/directory.ts'
@@ -11,14 +14,14 @@ import { findDeviceStore } from './devices.ts'
 export async function findUser(c: EdgeContext): Promise<Response> {
   const { userId = '', peer, withDevice, keysOf } = c.req.query()
 
-  // An open edge has no users.
+  // An edge without access control has no users, so every peer is a guest.
   const access = c.get('access')
   if (access === undefined) {
     return c.json({ isGuest: true })
   }
 
-  // A client asks for the user of every peer that it deals with. To a token that may not know, such
-  // a peer is simply a stranger.
+  // A client automatically looks up the user of every peer that it deals with. If its token allows
+  // no lookups, we answer that the peer is unknown instead of returning an error.
   const allowed = allowedLookups(access)
   if (!allowed.byUser && peer) {
     return c.json({})

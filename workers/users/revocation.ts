@@ -53,12 +53,15 @@ const RETRY_MS = 1_000
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
   const { userId, beforeMs, loggedInAtMs, sparedLoginMs, isByServer, reason } = revocation
 
-  // The login ends first, or it could get a newer token in between.
+  // We end the login before we revoke its tokens. Otherwise it could fetch a newer token between
+  // the two steps.
   if (loggedInAtMs !== undefined) {
     await getUserShard(c, userId).endLogin(userId, loggedInAtMs)
   }
 
-  // A sign-out deletes the device's key, and after a replacement the entry has the new one.
+  // The directory records whether someone who has lost access may still hold the identity's current
+  // private key. That is not so after a sign-out, which deletes the key from the device, or after a
+  // replacement, which has changed the key.
   const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
   await getUserShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
@@ -84,8 +87,9 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 }
 
 /**
- * Undoes what a thief may have done to prevent the recovery. It refills the part of the user's
- * storage budget that is reserved for that, and lets the features pardon the identity.
+ * Undoes what a thief with the user's key may have done to keep the user from recovering. It
+ * refills the *reserve*, the part of the user's storage budget that is kept for recovery, and lets
+ * the features lift an automatic ban of the user's identity.
  */
 export async function restoreAllowances(
   c: EdgeContext,

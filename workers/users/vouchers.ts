@@ -1,5 +1,6 @@
-// Issues the vouchers with which an established identity spares a newcomer the proof of work.
-// protocol/users/vouchers.ts explains their quota.
+// Issues vouchers. A newcomer may have to do a proof of work before the edge admits it. A peer
+// whose identity has existed for a while, the *sponsor*, can get a voucher that spares the newcomer
+// this work. protocol/users/vouchers.ts explains their quota.
 
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'

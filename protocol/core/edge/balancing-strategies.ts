@@ -1,4 +1,6 @@
-// The strategies by which a load balancer chooses one of several targets.
+// The strategies by which a load balancer chooses one of several targets. The balancer
+// (protocol/dht/balancer.ts) creates one strategy from `STRATEGIES`, and calls it for each request.
+// Most strategies give every target a cost, and let `cheapestHealthy` pick the lowest.
 
 import type { Random } from '../base/machine-interface.ts'
 import { hash } from '../base/rendezvous-hash.ts'
@@ -69,9 +71,13 @@ function leastConnections(random: Random): Strategy {
     cheapestHealthy(targets, ({ inFlight, weight }) => (inFlight + random()) / weight)
 }
 
-/** Smoothed, so that a target with a high weight is not chosen several times in a row. */
+/**
+ * Smooth weighted round-robin, which spreads the turns of a target with a high weight among those
+ * of the others.
+ */
 function roundRobin(): Strategy {
-  // Each target earns its weight in every round, and the chosen one pays for the whole round.
+  // On every call, each target earns its weight in credits. The target with the most credits is
+  // chosen, and pays the sum that all targets have just earned.
   let credits = new Map<string, number>()
   const credit = ({ id }: Target) => credits.get(id) ?? 0
 
@@ -106,7 +112,10 @@ function geographic(targets: readonly Target[], caller: Caller): number {
   })
 }
 
-/** Weighted rendezvous hashing with bounded loads. */
+/**
+ * Weighted rendezvous hashing with bounded loads. Each target's cost comes from a hash of the key
+ * and the target's id, so a key keeps its target unless that one is full, unhealthy or gone.
+ */
 function consistentHash(targets: readonly Target[], { key }: Caller): number {
   const requests = 1 + sum(targets.map(({ inFlight }) => inFlight))
   const weights = sum(targets.map(({ weight }) => weight))

@@ -34,7 +34,7 @@ export interface PathInfo {
   readonly turnCents: number
   /**
    * A short keyed hash of the caller's IP address. It is absent if the edge does not know the
-   * address.
+   * address. Peers with the same value are probably behind the same router.
    */
   readonly site?: string
 }

@@ -49,8 +49,9 @@ export interface SourceId {
 /** The part of the metrics service that other features use. */
 export interface SourceService {
   /**
-   * `payer` is whoever caused the change. It is undefined if the payment for a write already
-   * covered this report, or if the client's IP address is unknown.
+   * Stores a source's state. `payer` is the budget account of whoever caused the change, and is
+   * charged for the report. It is undefined if the payment for a write already covered this report,
+   * or if the client's IP address is unknown.
    */
   report(source: SourceId, state: SourceState, payer?: Payer): void
   /**

@@ -1,5 +1,6 @@
 // Scores a relay server from the facts that the edge knows, before a client has measured the
-// server.
+// server. The Worker ranks fallback edges and TURN servers by this score, and clients use it to
+// rank relays too.
 
 import { milesBetween, type Region } from './regions.ts'
 

@@ -1,6 +1,10 @@
 // The blacklist feature and its admin routes. Peers are banned either automatically or by an
 // administrator. The Worker refuses banned peers using the isolate's copy of the list.
 // docs/decisions/0003-abuse.md explains the design.
+//
+// Each network's list is stored in a Durable Object. An automatic ban follows from *offences*, such
+// as flooding, which the Worker and the objects report to it. The first half of this file
+// implements the hooks that the core calls, and the second half the routes.
 
 import { routePath } from 'hono/route'
 import {
@@ -40,8 +44,9 @@ async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | un
   const network = c.get('network')
   const copy = copies.of(network)
 
-  // A ban may have been lifted, so we refuse a peer only on the strength of a fresh list. For other
-  // peers an older list will do, and any list if their Durable Object checks them too.
+  // Fetching the list delays the request, so we decide how old our copy may be. If the copy bans
+  // this peer, it must be fresh, because the ban may have been lifted. If it does not, an older
+  // copy will do. Its age does not matter at all if a Durable Object will check the peer again.
   const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
   const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
   const ageMsMax = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
@@ -68,8 +73,10 @@ async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | un
 }
 
 /**
- * Returns true if the Worker can skip fetching the list. Waypost sockets and their leases are
- * checked by their Durable Object, and a new pass is checked wherever it is used.
+ * Returns true if the peer will be checked against the blacklist again later, so that the Worker
+ * need not fetch the list. A Durable Object checks the peer when it opens a Waypost socket, or
+ * renews that socket's authorization (its *lease*). A request for a pass, the credential that
+ * proves a peer's id, needs no check, because each use of the pass gets one.
  */
 function isCheckedByObject(c: EdgeContext): boolean {
   const path = routePath(c, -1)
@@ -110,8 +117,8 @@ async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
 }
 
 /**
- * If the list cannot be read, the old copy stays in force. Refusing requests instead would let the
- * failure of one object take down the whole network.
+ * Updates this isolate's copy of the list. If the list cannot be read, the old copy stays in force.
+ * Refusing requests instead would let the failure of one object take down the whole network.
  */
 async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.of(network)

@@ -4,6 +4,9 @@
 // A *pattern* is a route together with a client fingerprint. It counts as an attack if it has many
 // requests, and nearly all of them are refused. A *pass* is the credential that a peer earns with a
 // proof of work.
+//
+// index.ts registers three hooks from this file. `countRequest` sees every response.
+// `proofOfWorkBits` and `refuseAttack` apply what the detector has found to later requests.
 
 import {
   type Attack,
@@ -86,7 +89,8 @@ export function countRequest(exchange: Exchange): void {
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
 
-  // A single customer may control a whole IPv6 /48.
+  // The detector takes into account how many sources the requests come from. A single customer may
+  // control a whole IPv6 /48, so we keep only the first three groups of an IPv6 address.
   const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
   const attack = detector.count(requestPattern(request), isRefused, requestsMin, nowMs, source)
   const flood = floodDetector.count(
@@ -97,7 +101,8 @@ export function countRequest(exchange: Exchange): void {
     source,
   )
 
-  // A flood is reported only if no attack has recently explained it.
+  // The requests of an attack also count towards a flood. To avoid two alerts for one cause, we
+  // report a flood only if no attack has been seen recently.
   if (attack !== undefined) {
     attackSeenAtMs = nowMs
     alertUnlessRecent(exchange, attack, nowMs)
@@ -117,8 +122,8 @@ function alertUnlessRecent(exchange: Exchange, cause: Attack | 'flood', nowMs: n
 }
 
 /**
- * Returns the difficulty that this feature demands: the highest for an attack's fingerprint, or
- * else none.
+ * Returns the minimum difficulty of the caller's proof of work. It is the maximum if the caller's
+ * fingerprint matches an ongoing attack, and 0 otherwise.
  */
 export function proofOfWorkBits(c: EdgeContext): number {
   const isAttacker =
@@ -147,8 +152,8 @@ async function refuseUnlessExempt(
 ): Promise<Response | undefined> {
   const { raw, method, path } = c.req
 
-  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked as a
-  // separate request.
+  // CORS preflights carry no pass, and neither do the requests of a tunnel, which carries sockets
+  // over HTTP. We let both through. A socket inside a tunnel is checked as a separate request.
   if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) {
     return undefined
   }

@@ -1,5 +1,9 @@
 // Caps the number of connections in a network. A full network issues no new passes, but peers that
 // already have one can still connect.
+//
+// A *pass* is the credential that a peer needs before it can connect, and the core calls
+// `admitNewPeer` before it hands one out. Rooms report their connections to the metrics service,
+// and each isolate caches the total.
 
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'

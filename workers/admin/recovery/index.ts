@@ -129,7 +129,11 @@ function objectRoute(
   }
 }
 
-/** The catalog may still list objects of a class that a later deploy has deleted. */
+/**
+ * Returns true if this edge backs up the object's class, and still has that class. The catalog,
+ * which is the service that lists all objects with data, may still list objects of a class that a
+ * later deploy has deleted.
+ */
 const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   BACKED_UP.includes(storeName(object)) &&
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
@@ -196,7 +200,9 @@ async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
     return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
   }
 
-  // If the marker is gone after the restart, the object has been rolled back.
+  // A rollback restarts the object, so the call cannot report its own success. We therefore store a
+  // marker in the object first. If the marker is gone after the restart, the object has been rolled
+  // back.
   const restore = crypto.randomUUID()
   await send({ kind: 'mark', restore })
 

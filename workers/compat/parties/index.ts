@@ -85,7 +85,8 @@ async function passToParty(
     )
   }
 
-  // If the object waited for the body, a slow sender would count as a request in flight.
+  // We read the body here instead of streaming it to the object. `readBody` limits slow uploads,
+  // and keeps them from counting towards the limit on requests in flight while they arrive.
   const body = c.req.raw.body === null ? null : await readBody(c)
   if (body instanceof Response) {
     return body

@@ -76,7 +76,9 @@ async function openSocket(c: EdgeContext): Promise<Response> {
     )
   }
 
-  // On a closed edge the id belongs to the user, so it survives a change of token.
+  // The shard lets only the same owner reclaim a PeerJS id. The owner is normally identified by the
+  // client's token. If the edge authenticates users, we use the user id instead, so that the client
+  // keeps its id when its access token is renewed.
   const userId = c.get('compat').access?.userId
   const owner = await hashText(userId === undefined ? `token ${token}` : `user ${userId}`)
   return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {

@@ -1,6 +1,10 @@
 // Authorization on a closed edge. The application decides what a peer may do through a signed
 // token, the `authorize` hook, or both. An edge with neither is *open*. The decision about a socket
 // is recorded in a *lease*, which the client must renew before it expires.
+//
+// route-access.ts calls `grantLease` once it has checked the peer's *pass*, the credential that
+// proves its peer id. `decideAccess` makes the decision itself, and also serves third-party
+// clients.
 
 import {
   type Access,
@@ -24,7 +28,10 @@ import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
 
-/** With its code, this fits the 123 bytes of a socket's close reason. */
+/**
+ * The error for a client that presents a token to an open edge. Together with its error code, the
+ * text must fit into the 123 bytes of a socket's close reason.
+ */
 export const OPEN_EDGE =
   "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
@@ -82,7 +89,8 @@ export async function grantLease(
 
   c.set('userId', access.userId)
 
-  // A hook may change its answer at any time, so only a token's expiry can extend the lease.
+  // A lease may last longer than usual if the token is valid for longer. That does not apply if
+  // there is a hook, because a hook may change its answer at any time.
   const hasHook = c.get('authorize') !== undefined
   const expiresAtMs = access.expiresAt?.getTime() ?? 0
   const validForMs = hasHook ? 0 : expiresAtMs - Date.now()
@@ -147,8 +155,10 @@ export async function decideAccess(
 }
 
 /**
- * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs
- * access to that document, group rooms need the right `join`, and other internal rooms need `dht`.
+ * Returns what the user's access must cover for this request. Rooms with reserved names are used by
+ * Waypost itself, so tokens need not list them. A name that stands for a document needs access to
+ * that document. A group, which is a room in which the peers of a topic meet, needs the right
+ * `join`. Any other reserved name needs `dht`.
  */
 function requiredAccess(network: string, right: Right | undefined, room?: string): AccessNeed {
   const document = parseDocumentScope(room)

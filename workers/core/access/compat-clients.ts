@@ -1,6 +1,10 @@
-// Admits third-party clients such as PeerJS and y-websocket. They have no pass and cannot renew a
-// lease, so on a closed edge their sockets get a fixed expiry time. The blacklist identifies such a
-// client by its user id, or by its address if it has no user id (decision 3).
+// Admits third-party clients such as PeerJS and y-websocket. route-access.ts calls this for their
+// routes.
+//
+// Unlike Waypost's clients, they have no key with which to prove a peer id. The blacklist therefore
+// identifies such a client by its user id, or by its address if it has no user id (decision 3).
+// They also cannot renew their authorization. So on a *closed* edge, which admits only users whom
+// the application authorizes, their sockets get a fixed expiry time.
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'

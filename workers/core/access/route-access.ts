@@ -5,6 +5,10 @@
 // application then decides what the peer may do (authorization.ts). The peer's rate limit and the
 // blacklist are applied last, so that a caller without a genuine token cannot cause any write.
 // For a socket, the lease carries the peer's rights to the Durable Object.
+//
+// A *pass* is the credential that the edge issues to a peer that has proved that it owns its key. A
+// *closed* edge admits only users whom the application authorizes, and an *open* one admits
+// everyone. A *lease* records the application's decision for a limited time.
 
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
@@ -63,8 +67,9 @@ async function admitPassHolder(
   const isSocket = 101 in responses
   const isOpen = accessMode(c) === 'open'
 
-  // An application with tokens relies on the edge to keep strangers out. We check this here rather
-  // than in the client, because an edge can lose its secret after the client has looked.
+  // A client that sends a token expects the edge to keep strangers out, so an open edge refuses it
+  // rather than leave the application unprotected. The client cannot check this alone, because the
+  // edge may lose its TOKEN_SECRET after the client has fetched the edge's access mode.
   if (isOpen && presentsToken(c.req.raw)) {
     return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
   }
@@ -88,7 +93,9 @@ async function admitPassHolder(
     const reason = lease
     const code = Object.values(EXPIRED).includes(reason) ? 'token-expired' : 'not-allowed'
 
-    // `onDenied` wakes objects, so it needs a genuine token, and counts against the rate limit.
+    // The route's `onDenied` hook calls Durable Objects, which strangers must not be able to
+    // trigger at will. If the edge requires tokens, we call it only for a token with a valid
+    // signature. Each call also counts against the peer's rate limit.
     const hasGenuineToken = c.get('signed') !== undefined || reason === TOKEN_REVOKED
     const isStranger = accessMode(c) === 'token' && !hasGenuineToken
     const mayReport = onDenied !== undefined && code === 'not-allowed' && !isStranger
@@ -116,6 +123,8 @@ async function admitPassHolder(
     counters.passes.add('')
   }
 
+  // The users feature has set `grant` if this access can be revoked. The Durable Object gets it
+  // with the lease, so that it can close the socket after a revocation.
   const grant = c.get('grant')
   c.set('pass', pass)
   c.set('lease', lease && grant ? { ...lease, grant } : lease)

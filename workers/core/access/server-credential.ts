@@ -1,4 +1,7 @@
 // Checks that a request comes from the application's server (protocol/core/access/server.ts).
+//
+// That server sends the current time, signed with the edge's TOKEN_SECRET, as a bearer token. If it
+// runs in this Worker, it calls the edge directly and needs no credential.
 
 import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/core/access/server.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -37,8 +40,9 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
 }
 
 /**
- * The application's server makes the requests of all its users from one address. It is exempt from
- * the limits of addresses and networks, with which one user could otherwise block all the others.
+ * Returns true if the request is signed by the application's server. That server makes the requests
+ * of all its users from one address, so one busy user could use up the rate limits for everyone.
+ * Callers therefore exempt it from the limits of addresses and networks.
  */
 export async function hasServerCredential(request: Request, env: Env): Promise<boolean> {
   const signedAtMs = await readSignedTime(request, env)

@@ -1,5 +1,8 @@
 // This isolate's counters and circuit breakers. An edge runs in many isolates, and each counts only
 // the requests that it handles.
+//
+// The middleware and object-calls.ts update the counters, and GET /metrics serves them. Some events
+// are also added to `unreported`, which the monitoring feature sends to the metrics service.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'

@@ -24,6 +24,7 @@ export interface LogLine {
 }
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }
+/** The state of the token bucket that limits the lines, as the time at which it is full again. */
 let paidUntilMs = FULL
 /** The number of lines dropped since the last one that was written. The next line reports it. */
 let suppressed = 0

@@ -93,8 +93,9 @@ function recordResponse(
 }
 
 /**
- * Status 501 only means that a feature is not configured. A refused socket has status 101 just like
- * an accepted socket, so refusals need a separate check.
+ * Returns true if the request failed through a fault of the edge. Load shedding does not count, and
+ * neither does status 501, which only means that a feature is not configured. A refused socket has
+ * status 101 just like an accepted one, so it counts if a call to an object has failed.
  */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res

@@ -1,6 +1,10 @@
 // Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a
 // timeout, is counted, and becomes a span if the request is traced. Handlers use the wrapped
 // bindings exactly as they would use the real ones.
+//
+// edge.ts replaces each request's `env` with an object that inherits from the real one, and holds
+// the request's *meter*, which collects its spans and its first failure. Reading a binding from
+// that object returns a namespace whose stubs send every method call through `meteredCall`.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'

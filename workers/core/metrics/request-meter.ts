@@ -24,6 +24,7 @@ import { counters, type EXPORT_OUTCOMES, isolate } from './counters.ts'
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
 const TRACING_RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
+/** The state of the token bucket that limits tracing, as the time at which it is full again. */
 let paidUntilMs = FULL
 
 /**

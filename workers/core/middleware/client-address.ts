@@ -33,7 +33,9 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
 }
 
 /**
- * On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits.
+ * Requests from the same machine are normally exempt from rate limits. On a self-hosted edge they
+ * are not, because behind a local proxy that the operator has not declared, every request would
+ * look local.
  */
 function limitsLocalRequests(env: Env): boolean {
   const isSelfHosted = 'SELF_HOSTED' in env

@@ -39,9 +39,9 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
     setSocketRefusal(c.req.raw, optional.socketRefusal)
   }
 
-  // Every configuration that we generate sets FEATURES, so if that setting is missing, we must be
-  // running in an application's own Worker. The same holds if the feature is listed but its code is
-  // not in the bundle.
+  // The advice depends on how the edge was deployed. Every configuration that our CLI generates
+  // sets FEATURES, so if that setting is missing, we must be running in an application's own
+  // Worker. The same holds if the feature is listed but its code is not in the bundle.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
   const advice = isOwnWorker
     ? `add this line to your Worker: ${exportLine(name)}`

@@ -2,6 +2,9 @@
 // `shedEarly` runs before routing, where a refusal takes a third less CPU time than at any later
 // stage. `shedLoad` runs after the other checks, because it needs the route's priority.
 // A request does not count as in flight while it waits for its own body (`awaitBody`).
+//
+// A *pass* is the credential that proves a peer's id. A peer that has one gets a small allowance of
+// its own during a flood, because it may share its address with the attacker.
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
@@ -94,7 +97,9 @@ async function refuseEarly(
  * applies to pass holders.
  */
 async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> {
-  // A flood must not reach the object that stores the secret. An admitted request will fetch it.
+  // Checking a pass needs the edge's secret, which may have to be fetched from a Durable Object. A
+  // flood must not cause such calls, so nobody is exempt until an admitted request has fetched the
+  // secret.
   if (knownPassSecret(env) === undefined) {
     return false
   }
@@ -119,7 +124,9 @@ export async function findPassHolder(request: Request, env: Env): Promise<string
 
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
-  // The backend's own requests must not wait behind the calls that are waiting for them.
+  // The application's server calls the edge from within this Worker, often on behalf of a request
+  // that is already in flight. Refusing its calls would only hold up that request, so they are
+  // exempt.
   if (getLocalAccess(c.req.raw) !== undefined) {
     await next()
     return undefined

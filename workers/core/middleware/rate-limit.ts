@@ -1,6 +1,10 @@
 // Rate limits per address, network and peer. These limits are approximate, because each isolate
 // counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
 // binding is configured, it adds a limit across the whole data centre.
+//
+// `checkRates` runs for every request, and `peerWaitMs` once the caller is authenticated. The other
+// exports help to decide how much proof of work a client must do to get a *pass*, the credential
+// that proves its peer id.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'

@@ -28,7 +28,8 @@ export function checkRequest(c: EdgeContext): Response | undefined {
     return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
   }
 
-  // The application's own server is in no country, and has no page.
+  // A direct call from the application's server in this Worker has no host, origin or country to
+  // check.
   if (getLocalAccess(c.req.raw) !== undefined) {
     return undefined
   }

@@ -1,5 +1,7 @@
 // The bootstrap route, which tells a client the edge's versions, limits, ICE servers and fallback
-// edges, and gives it a challenge for its first pass.
+// edges, and gives it a challenge for its first pass. A *pass* is the credential that proves a
+// peer's id on other routes. Features can add parameters and fields of their own through
+// `EdgeFeature.bootstrap`.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -26,8 +28,9 @@ import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const region = s.oneOf(REGIONS)
 /**
- * The site id lets peers notice that they share an address. The id is too short to reveal the
- * address, and a collision wastes only one connection attempt.
+ * Length of the *site id*, a keyed hash of the caller's address that lets peers notice that they
+ * share an address. The id is too short to reveal the address, and a collision wastes only one
+ * connection attempt.
  */
 const SITE_BYTES = 2
 

@@ -130,7 +130,8 @@ function respond(c: EdgeContext, checked: Check<unknown>, details: object): Resp
   const cause = shedder.shedding(Date.now())
   const shedding = cause && SHEDDING_REASONS[cause]
 
-  // The other causes affect only the addresses that send too much.
+  // Only too many requests in flight make the edge count as overloaded. The other causes of
+  // shedding affect only the addresses that send too much.
   const isOverloaded = checked.status === 'ok' && cause === 'in-flight'
   const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : checked
 
@@ -139,8 +140,9 @@ function respond(c: EdgeContext, checked: Check<unknown>, details: object): Resp
 }
 
 /**
- * Requests can share the cached promise, because `measure` keeps the originating request alive
- * until the promise settles.
+ * Returns the result of a recent check. In workerd, a promise may never settle once the request
+ * that created it has ended. Sharing this one is safe, because the metrics middleware (`measure`)
+ * keeps that request alive until its handler has finished.
  */
 function checkBudgetCached(c: EdgeContext): Promise<Check<BudgetStatus>> {
   if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {

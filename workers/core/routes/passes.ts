@@ -1,6 +1,7 @@
-// Issues a pass to a peer that proves ownership of its key and does any required proof of work. The
-// body has one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any other
-// length is refused before it is parsed.
+// The route that issues a *pass*, the temporary credential with which a peer authenticates on other
+// routes. The peer must prove that it owns its key, and do any required proof of work. The body has
+// one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any other length
+// is refused before it is parsed.
 
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import {

@@ -37,11 +37,14 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
 })
 
 /**
- * Tells the room that a member which is reconnecting will not return, so that the others replace
- * their key at once. Only the member itself can cause this, because it takes the session's secret.
+ * Called when the application denies a peer access to the room. If the peer was reconnecting, the
+ * room is still keeping its place. We tell the room that it will not return, so that the other
+ * members replace their encryption key at once. Nobody can trigger this for another member, because
+ * the session id is derived from a secret that only the member knows.
  */
 function revokeMembership(c: EdgeContext): void {
   const { peer, session, stay } = c.get('join')
+  // `stay.position` is how far the client has read the room's log, which is 0 on a first join.
   const hasBeenInRoom = stay !== undefined && stay.position > 0
   if (hasBeenInRoom) {
     c.executionCtx.waitUntil(getRoom(c).revoke({ peer, session }))

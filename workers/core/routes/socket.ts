@@ -1,5 +1,9 @@
 // Helpers for WebSocket routes. They declare a route, and build the request that hands an admitted
 // socket to its Durable Object.
+//
+// On an edge that authorizes its users, a socket stays open only while its *lease*, the record of
+// that authorization, is valid. Each of Waypost's own socket routes therefore comes with a second
+// route that renews the lease.
 
 import { leaseHeader } from '../../../protocol/core/access/lease.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'

@@ -103,7 +103,10 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
   return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
 }
 
-/** The socket is judged by this request's headers, since the tunnel's cookies may be outdated. */
+/**
+ * Asks an open tunnel to open another socket. We pass along this request's headers for the access
+ * check, because the cookies of the request that opened the tunnel may be outdated by now.
+ */
 async function addSocket(c: EdgeContext): Promise<Response> {
   const upgrade = buildUpgrade(c)
   const { socket } = presentedKey(c)
@@ -205,8 +208,11 @@ async function forward(c: EdgeContext, message: InboxMessage): Promise<Response>
 }
 
 /**
- * The key is signed, so that a request with a forged key cannot create an object. It expires when a
- * deploy changes who is admitted, because the tunnel would still open sockets under the old rules.
+ * Returns the key of the tunnel with this id. The key is signed, so that a request with a forged
+ * key cannot create an inbox object.
+ *
+ * The signature also covers the settings that decide who is admitted. A deploy that changes them
+ * thus invalidates the key, because the tunnel would still open sockets under the old rules.
  */
 async function signTunnelKey(c: EdgeContext, id: string): Promise<string> {
   const mac = await keyedHash(c.env, `tunnel ${id} ${admissionFingerprint(c.env)}`)

@@ -1,6 +1,12 @@
-// One open HTTP tunnel. The Worker holds the client ends of WebSockets to Durable Objects. Messages
-// from the objects are streamed to the real client as server-sent events, and the client's POST
-// requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
+// One open tunnel, which carries a client's sockets over HTTP where WebSockets are blocked.
+// routes.ts creates it, and it lives in the request whose response streams events to the client.
+//
+// The tunnel holds the client ends of real WebSockets to Durable Objects. Their messages are queued
+// by `#sendToClient`, and leave as server-sent events through `#pull`. The client's POST requests
+// may reach any isolate, so a Durable Object (`TunnelInbox`) forwards them to `#onInboxMessage`.
+//
+// All tunnels of an isolate share one limit on buffered data. When it is exceeded, the tunnel that
+// has been behind the longest is *evicted*, which drops its buffers.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
@@ -53,7 +59,11 @@ interface CarriedSocket {
   readonly posted: LineSplitter
 }
 
-/** A closing page aborts its stream before it says goodbye, so the sockets stay open this long. */
+/**
+ * When a page closes, the browser aborts the stream before the page's *goodbye* arrives, which is
+ * the request that says that the client has left for good. We keep the sockets open this long to
+ * wait for it. Otherwise its rooms would expect the client to reconnect.
+ */
 const GOODBYE_WAIT_MS = 1_000
 
 /** A server-sent comment, which clients ignore. */
@@ -158,7 +168,8 @@ export class Tunnel {
     })
 
     const closed = ({ code, reason } = BROKEN) => {
-      // A client that reuses the number must not get the new socket closed in place of this one.
+      // By the time that this event arrives, the client may have reused the number for a new
+      // socket, which must stay open.
       if (this.#sockets.get(number) === carried) {
         this.#closeSocket(number, { code, reason })
       }
@@ -314,7 +325,11 @@ export class Tunnel {
     }
   }
 
-  /** The runtime ends a request when a write fails, unless the request has other work pending. */
+  /**
+   * The runtime ends a request as soon as a write to its client fails, unless the request has other
+   * work pending. We keep a timer pending after each write, so that the tunnel survives long enough
+   * to receive the goodbye.
+   */
   #keepRequestAlive(): void {
     const nowMs = Date.now()
     if (this.#keptAliveUntilMs < nowMs + GOODBYE_WAIT_MS) {
@@ -338,8 +353,9 @@ export class Tunnel {
   }
 
   /**
-   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use
-   * another request's sockets. The sockets are closed at the tunnel's next event.
+   * Frees the tunnel's buffers. This may run in the request of another tunnel, and the runtime does
+   * not let one request use another's sockets. We therefore leave the sockets open, and the tunnel
+   * closes them at its own next event.
    */
   #evict(): void {
     this.#state = 'evicted'

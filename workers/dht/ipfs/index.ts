@@ -1,6 +1,9 @@
 // The IPFS Delegated Routing V1 HTTP API, which lets an unmodified Helia or js-libp2p node use this
 // DHT as its router. Paths, field names and status codes follow the specification. This part of the
 // DHT is opt-in, under the feature name `ipfs`.
+//
+// Each handler translates its request into a query of the *shards*, the Durable Objects that store
+// the DHT. A peer's addresses come from its *announcement*, the signed record under its peer id.
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
@@ -238,7 +241,8 @@ async function getIpns(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * No pass is required, because the record's signature proves that its author holds the name's key.
+ * Stores an IPNS record. The record's signature proves that its author holds the name's key, so an
+ * edge without access control needs no other credential.
  */
 async function putIpns(c: EdgeContext): Promise<Response> {
   const name = parseIpnsName(c.req.param('name') ?? '')

@@ -154,7 +154,8 @@ export class Budget {
 
   /**
    * Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not
-   * happen.
+   * happen. The ledger is not told, so the amount can only be spent on a later write of the same
+   * payer.
    */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) {
@@ -215,7 +216,8 @@ export class Budget {
       allowance.unspent = plus(allowance.unspent, minus(cost, missing))
       allowance.spent = minus(allowance.spent, cost)
 
-      // We do not cache the refusal of a reserve, because that can be refilled at any moment.
+      // We cache the refusal, unless the payer may use its reserve, which is the extra budget for
+      // recovering from a theft. A reserve can be refilled at any moment.
       if (!hasReserve(payer)) {
         allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
       }

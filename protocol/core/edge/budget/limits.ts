@@ -28,28 +28,29 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
- * Once this fraction of the deployment's budget is used, a payer's budget begins to shrink. It
- * falls with the square of what is left, so each further heavy payer takes less than the one
- * before.
+ * A few heavy payers must not use up the deployment's budget for everyone. Once this fraction of it
+ * is used, each payer's budget therefore begins to shrink. It falls with the square of what is
+ * left, so each further heavy payer takes less than the one before.
  */
 export const SHRINK_FROM = 0.5
 /**
- * The fraction of `PAYER_BUDGET` that a payer keeps until the deployment has nothing left. It pays
- * for a new mailbox and more than a dozen messages. A larger `BUDGET_SCALE` does not raise it, so a
- * larger deployment withstands more attackers.
+ * A payer's budget never shrinks below this fraction of `PAYER_BUDGET`, which pays for a new
+ * mailbox and more than a dozen messages. The amount does not grow with `BUDGET_SCALE`, so it takes
+ * more attackers to exhaust a larger deployment.
  */
 export const LIGHT_USE = 0.02
 /**
- * What a payer may write in addition once a budget is used up, but only to take access away from
- * someone or to recover from a theft. It moves about 250 documents to a new identity.
+ * A payer's *reserve* is what it may still write after a budget is used up, but only to take access
+ * away from someone or to recover from a theft. It is enough to move about 250 documents to a new
+ * identity.
  */
 export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
 export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
 /**
- * How often per day a revocation refills a payer's reserve, which a thief may have used up. The
- * limit applies to each `cause` separately, and allows one refill for the thief's login and one for
- * the owner's.
+ * A thief who uses a stolen device may use up the user's reserve, so revoking access refills it.
+ * This is the number of such refills per day. It applies to each `Refill.cause` separately, and
+ * allows one refill for the thief's login and one for the owner's.
  */
 export const REFILLS_PER_DAY = 2
 /**
@@ -84,8 +85,8 @@ export const PAYERS = 4_096
  */
 export const NOBODY = -1
 /**
- * Maximum advance that an isolate draws for one payer. An unspent advance is wasted when the
- * isolate ends.
+ * Maximum amount that an isolate takes from the ledger in advance for one payer's later writes. An
+ * unspent advance is wasted when the isolate ends.
  */
 export const ADVANCE_MAX = { rows: 64, bytes: MB } as const
 /**

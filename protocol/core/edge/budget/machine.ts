@@ -72,7 +72,10 @@ export interface LedgerState {
 export interface Refill {
   /** Whether the user's logins have ended, or only tokens, which a thief may be able to renew. */
   readonly cause: 'tokens' | 'logins'
-  /** The login that has ended all others. It gets one refill, however often it does that. */
+  /**
+   * If one login has signed out all others, this is the time at which that login began, which
+   * identifies it. Each such login gets only one refill, however often it signs the others out.
+   */
   readonly sparedLoginMs?: number | undefined
   /** True if the application's server has decided this by itself, and not for a login. */
   readonly isByServer?: boolean | undefined
@@ -86,8 +89,9 @@ interface Reserve {
 const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
 
 /**
- * Returns the account under which a payer may also draw on its reserve. These accounts are numbered
- * from `PAYERS` upwards, so the permission travels wherever the payer does.
+ * Marks a payer as allowed to draw on its reserve. Ordinary payers are numbered below `PAYERS`, and
+ * the mark consists of adding `PAYERS`. The permission thus reaches every function and object that
+ * the payer is passed to, without another parameter.
  */
 export function withReserve(payer: number | undefined): number | undefined {
   return payer === undefined ? undefined : (payer % PAYERS) + PAYERS
@@ -104,6 +108,7 @@ export function hasReserve(account: number): boolean {
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 
 export const NOTHING: Amount = { rows: 0, bytes: 0 }
+/** The row that the ledger itself writes for each draw. */
 const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
 
 export function utcDayNumber(nowMs: number): number {
@@ -219,7 +224,10 @@ export class Ledger {
     return true
   }
 
-  /** A credit is not scaled, because a replacement costs the same on every plan. */
+  /**
+   * Draws on the payer's credit, if it has one. `BUDGET_SCALE` does not apply, because replacing a
+   * stolen identity takes the same writes on every plan.
+   */
   #drawCredit(payer: number, amount: Amount): boolean {
     const { credits } = this.state
     const used = credits.get(payer)

@@ -4,6 +4,9 @@
 // Once an object's own breaker has opened, its failures stop counting against the class, so one bad
 // object cannot block calls to the others. The class breaker opens only when many objects fail at
 // once.
+//
+// The Worker keeps one table for each class in each isolate. workers/core/metrics/object-calls.ts
+// calls `tryCall` before every call to an object, and `record` after it.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -60,7 +63,8 @@ export class BreakerTable {
 
     const classVerdict = this.#classBreaker.tryCall(nowMs)
     if (!classVerdict.pass) {
-      // The object's breaker may be waiting for this call as its probe.
+      // A half-open object breaker may have just admitted this call as its only probe. The call
+      // will not happen, so we report it as inconclusive, which lets the next call be the probe.
       if (objectVerdict !== undefined) {
         objectBreaker?.record(objectVerdict.call, 'inconclusive', nowMs)
       }

@@ -167,7 +167,8 @@ export class CircuitBreaker {
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
       }
 
-      // Discard the earlier failures, so that they cannot open the breaker a second time.
+      // The open period is over, so this call becomes the first probe. We discard the earlier
+      // failures, so that they cannot open the breaker a second time.
       this.#slices = []
       this.#enter('half-open')
     }

@@ -46,8 +46,9 @@ export const SIGNALING_LIMITS: SocketLimits = {
 }
 
 /**
- * The limits at which a socket is closed even if `dropsExcess` is set. The rate covers all sockets
- * of an address. A frame costs one token, plus one per KiB.
+ * A socket that exceeds these limits is flooding, and is closed even if `dropsExcess` is set. The
+ * rate is a token bucket that all sockets of an address share. A frame costs one token, plus one
+ * per KiB.
  */
 export const FLOOD = { frameLengthMax: MIB, rate: { perSecond: 2_000, burst: 30_000 } } as const
 /**

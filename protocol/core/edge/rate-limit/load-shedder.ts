@@ -7,6 +7,10 @@
 //    requests are then refused first, and critical requests are never refused. Each priority is
 //    guaranteed a share of the capacity, so a flood at one priority cannot starve the lower
 //    priorities.
+//
+// workers/core/middleware/load-shedding.ts keeps one `LoadShedder` for each isolate. `countArrival`
+// and the `…WaitMs` methods handle the first case, and `enter` and `leave` the second. A *pass* is
+// the credential that the edge issues to a peer that has proved its identity.
 
 import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
 import { BucketTable } from './bucket-table.ts'
@@ -38,8 +42,8 @@ export const IN_FLIGHT_MAX = 1_024
  */
 export const IN_FLIGHT_MS_MAX = 60_000
 /**
- * For each priority, the fraction of the in-flight limit above which that priority is restricted to
- * its share.
+ * Once the requests in flight reach this fraction of the limit, a request of this priority is
+ * admitted only if the priority has not used up its guaranteed share.
  */
 const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, low: 0.5 } as const
 /** How long a refused client should wait before it retries. Clients add their own jitter. */

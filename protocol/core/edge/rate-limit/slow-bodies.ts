@@ -12,7 +12,10 @@ export const PROMPT_BODY_MS = 1_000
 export const SLOW_BODIES_PER_ADDRESS_MAX = 32
 /** The limit for one isolate. */
 export const SLOW_BODIES_MAX = 256
-/** Once half of the isolate's limit is taken, the rest is for addresses with fewer than this. */
+/**
+ * Once half of `SLOW_BODIES_MAX` is in use, an address may have only this many slow bodies, so that
+ * a few addresses cannot take the rest.
+ */
 const FEW_BODIES = 2
 
 const DEADLINE_MS = { min: 10_000, max: 300_000 }
@@ -37,7 +40,8 @@ export class SlowBodies {
   add(body: SlowBody, nowMs: number): boolean {
     let sameAddressCount = 0
     for (const other of this.#bodies) {
-      // The runtime may cancel a request without running its cleanup.
+      // The runtime may cancel a request before it calls `remove`, so we also drop expired entries
+      // here.
       if (other.untilMs <= nowMs) {
         this.#bodies.delete(other)
       } else if (other.address === body.address) {

@@ -1,6 +1,10 @@
-// The wire format of a tunnel, which carries sockets over HTTP. In both directions, each socket
-// event is one line of JSON. The client numbers a tunnel's sockets from 0. The edge puts that
-// number into each event, and the client appends it to the key in each request.
+// The wire format of a tunnel, which carries sockets over HTTP for clients whose network blocks
+// WebSockets. The edge streams events in one long response, and the client sends its own in POST
+// requests. In both directions, each event is one line of JSON.
+//
+// A tunnel can carry several sockets, which the client numbers from 0. The edge puts the socket's
+// number into each event. The client puts it into each request's Authorization header, after the
+// *key*, which is the credential that the edge has issued for this tunnel.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { parseJsonFields } from '../../base/json.ts'
@@ -25,11 +29,15 @@ export const TUNNELS_HELD_MAX = 16 * MIB
  */
 export const TUNNEL_SOCKETS_MAX = 24
 /**
- * How long a tunnel opens further sockets. It admits them with the code and settings that it was
- * started with, so it must not do that long after a deploy.
+ * How long after its start a tunnel may open further sockets. A tunnel keeps running the code and
+ * settings that it started with, so without this limit it could admit sockets under the old rules
+ * long after a deploy.
  */
 export const TUNNEL_ADMITS_MS = 300_000
-/** A closing page puts this in place of a socket's number, to leave with all its sockets. */
+/**
+ * When a page closes, it sends this word in place of a socket's number, which closes all sockets of
+ * its tunnel with one request.
+ */
 export const GOODBYE = 'goodbye'
 /**
  * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a

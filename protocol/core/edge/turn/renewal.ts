@@ -4,6 +4,9 @@
 //
 // The machine's clock must keep running while the device sleeps, because the credentials expire
 // meanwhile.
+//
+// This is a state machine without I/O. Its *host*, client/core/webrtc/ice-servers.ts, passes events
+// to `receive`, makes the requests that it returns, and sends `wake` at `wakeAtMs`.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { Machine, Random } from '../../base/machine-interface.ts'
@@ -19,7 +22,10 @@ export type RenewalInput =
   /** A connection has opened, or the last one has closed. */
   | { readonly kind: 'connections'; readonly hasAny: boolean }
   | { readonly kind: 'networkChanged' }
-  /** The edge states a lifetime rather than a date, because our clock may differ from its own. */
+  /**
+   * Credentials have arrived. The edge states their lifetime rather than an expiry date, because
+   * our clock may differ from its own.
+   */
   | { readonly kind: 'granted'; readonly lifetimeMs: number }
   | { readonly kind: 'failed'; readonly retryAfterMs: number }
   | { readonly kind: 'wake' }
