@@ -1,8 +1,11 @@
-// The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and
-// forwards bans to the room.
+// The Durable Object of one *agreement*: a log of decisions that a group of peers, its *members*,
+// make by voting. A proposal for a decision is called a *vertex*, and the first one *founds* the
+// agreement. stored-log.ts verifies and stores the log. This class passes the peers' frames to it
+// one at a time, and sends its output through outbox.ts.
 //
-// Each room with an agreement has one such object, and so has the network as a whole. For the
-// network's agreement, the object also chooses the members from the peers that are connected.
+// Each room with an agreement has one such object. When the members decide to ban someone, the
+// object forwards the ban to that room, where room-bans.ts enforces it. The network as a whole has
+// an agreement too, whose members this object chooses from the peers that are connected.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
@@ -223,8 +226,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
         return result
       } catch (error) {
-        // After a failure, the in-memory state may differ from storage, so the next task reloads
-        // it.
+        // After a failure, memory may differ from storage, so the next task reloads the log.
         this.#log = undefined
         throw error
       }
@@ -278,13 +280,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    // A read-only user can still be listed as a member, in which case its client votes. Ignore the
-    // vote, but keep the socket.
+    // Anything but a sync request needs the right to send. A read-only user can still be listed as
+    // a member, in which case its client votes. We ignore the vote, but keep the socket.
     if (!isSync(bytes) && !this.#maySend(socket)) {
       return
     }
 
-    // After a restart all peers sync at once, and the responses would not all fit in memory.
+    // After a restart all peers ask for missed decisions at once, and the responses would not all
+    // fit in memory. While the outbox is busy, we put off the request instead of building a reply.
     if (isSync(bytes) && this.#outbox.isBusy(socket)) {
       return this.#outbox.retry(socket, () =>
         this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
@@ -309,7 +312,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   // ---- sockets ----------------------------------------------------------------------------------
 
-  /** Sends the founding record, if there is one. `pass` is empty unless the peer has a new pass. */
+  /**
+   * Greets a client with the edge's id, and with the founding vertex if there is one. `pass` is
+   * empty unless the Worker has just issued the peer a new pass, which proves its peer id.
+   */
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
     const founding = ledger?.founding.bytes ?? NO_BYTES
     this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
@@ -323,6 +329,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
     const own = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
+    // Select all but the newest `PEER_SOCKETS_MAX - 1` sockets.
     const surplus = own.slice(0, -(PEER_SOCKETS_MAX - 1))
 
     for (const [socket] of surplus) {

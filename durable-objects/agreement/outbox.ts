@@ -1,6 +1,7 @@
-// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and
-// 400 copies of a large certificate would not fit in memory. A large frame is therefore held back
-// while too many earlier large frames are still unread.
+// Paces the frames that agreement-log.ts sends to its sockets. The platform copies a frame for each
+// socket, and 400 copies of a large frame, such as a decision with all its votes, would not fit in
+// memory. Each socket therefore has a queue, in which a large frame waits while too many earlier
+// large frames are still unread. A timer retries the queues until they are empty.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
@@ -52,7 +53,7 @@ interface UnreadFrame {
 export class Outbox {
   readonly #owner: OutboxOwner
   readonly #queues = new Map<WebSocket, SocketQueue>()
-  /** Each frame is sent to a socket only once, however often the peer requests it. */
+  /** The sockets for which each frame has been queued, so that none gets the same frame twice. */
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
   /** The task to run for each socket once it is no longer busy. */
   readonly #retries = new Map<WebSocket, () => unknown>()

@@ -1,6 +1,10 @@
-// Enforces an agreement's bans in its room. The log has already verified the certificate of each
-// ban. The room stores the bans, so that a join needs no call to another object. The edge cannot
-// tell who knows a room's password, so it enforces bans only in rooms without passwords.
+// The members of a room can ban someone by voting in the room's *agreement*, a shared log of
+// decisions. This file runs in the signaling room and enforces those bans. agreement-log.ts sends
+// each ban here after it has verified the votes, and the room stores it, so that a join needs no
+// call to another object.
+//
+// The edge cannot tell who knows a room's password, so it enforces bans only in rooms without
+// passwords.
 
 import { findRoomSetting, type RoomLists } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'

@@ -1,10 +1,13 @@
-// Hosts the log machine of one agreement on the object's storage, and signs with the edge's key.
-// The platform holds back outgoing messages until earlier writes are on disk, so any decision that
-// a client receives has been stored.
+// Stores the log of one agreement, which is a numbered sequence of decisions that its members make
+// by voting. agreement-log.ts passes in the peers' frames. This class verifies them, runs them
+// through the state machine in protocol/agreement/log/machine.ts, stores the results, and signs
+// with the edge's key. The platform holds back outgoing messages until earlier writes are on disk,
+// so any decision that a client receives has been stored.
 //
-// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided it. A
-// *checkpoint* is a shortened history for new peers of a network: only the newest decision for each
-// key, certified by the edge.
+// A *vertex* is a signed proposal to set a key to a value, and is *open* while it awaits a
+// decision. A *ballot* is what a vote signs, and a *certificate* holds the votes that decided a
+// vertex. An *epoch* is the member list in force. A *checkpoint* is a shortened history for new
+// peers of a network: only the newest decision for each key, certified by the edge.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
@@ -279,8 +282,8 @@ export class StoredLog {
    */
   async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
-    // The checkpoint ends with the current member list, whose validators signed all later
-    // decisions.
+    // The checkpoint ends with the decision that set the current member list. A peer can verify all
+    // later decisions against that list, so those are sent with their original certificates.
     const last = kv.get<LedgerEntry>('entry/members')?.number ?? 0
     if (first > last) {
       return this.#messagesSince(first)
@@ -310,6 +313,7 @@ export class StoredLog {
     return [...messages, ...ending]
   }
 
+  /** Tells a peer the number of the decision in progress, and whether the log is full. */
   #headMessage(): Uint8Array {
     const { number, bytes } = this.#head
     return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
@@ -355,7 +359,8 @@ export class StoredLog {
       this.#owner.send(encodeBatch([this.#headMessage()]))
     }
 
-    // Only the ballot of our offer is stored, so we sign it again and repeat the offer.
+    // Before the restart, the edge may have *offered* a vertex for the members to vote on. The
+    // offer is stored without its signature, so we sign its ballot again and repeat it.
     if (offered?.ballot.number === ledger.number) {
       await this.#dispatch(this.edge, await this.#signVote(offered.ballot))
     }

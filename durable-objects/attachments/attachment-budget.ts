@@ -1,6 +1,9 @@
-// Hosts the ledger of protocol/attachments/budget.ts. It remembers what each attachment was
-// charged, so that a repeated call neither charges nor credits it twice. Those records also serve
-// as the list of all attachments.
+// The service that limits how much storage attachments (files that clients upload to the edge) may
+// use. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and `release` when it
+// deletes a file. The rules are in protocol/attachments/budget.ts.
+//
+// We record what each attachment was charged, so that a repeated call neither charges nor credits
+// it twice. Those records also serve as the list of all attachments.
 
 import {
   ATTACHMENT_BUDGET_SCALE,
@@ -52,6 +55,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     )
   }
 
+  /** Charges for one chunk. Returns the reason for a refusal, or undefined if it may be stored. */
   chargeChunk(attachment: string, { index, size, userId, payer }: ChunkCharge): string | undefined {
     const { kv } = this.#storage
     const nowMs = Date.now()

@@ -1,7 +1,10 @@
-// One attachment at the edge: its encrypted chunks, and the time at which they are deleted.
+// The service that stores one attachment, which is a file that a client has uploaded in encrypted
+// chunks. A header records the file's state and when it expires, and an alarm deletes it then. Each
+// chunk is charged to the budget in attachment-budget.ts before it is stored.
 //
-// Every attachment starts with an expiry, so an abandoned upload cleans itself up. Only a document
-// that has taken over the duty of deleting it cancels that expiry.
+// Every attachment starts with an expiry, so an abandoned upload cleans itself up. When the file is
+// added to a shared document, that document calls `keep` to cancel the expiry, and becomes
+// responsible for deleting the file.
 
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
@@ -37,7 +40,10 @@ export class StoredAttachment implements AttachmentService {
   readonly #storage: DurableObjectStorage
   readonly #budget: ReturnType<typeof getAttachmentBudget>
   readonly #name: string
-  /** Uploads and deletions wait for the budget, and must not overtake each other meanwhile. */
+  /**
+   * Runs uploads and deletions one at a time. Each of them awaits the budget service, and another
+   * could otherwise start in the meantime.
+   */
   readonly #changes = new SerialQueue()
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
@@ -170,7 +176,10 @@ export class StoredAttachment implements AttachmentService {
     }
   }
 
-  /** The header goes last, so that the budget is credited even if its service is down for now. */
+  /**
+   * Deletes the file and credits its bytes to the budget. The header is first saved as `deleting`
+   * with a new alarm, so that the alarm tries again if the budget service is unreachable.
+   */
   async #erase(header: Header): Promise<void> {
     this.#save({ ...header, state: 'deleting', expiresAtMs: Date.now() + DELETE_RETRY_MS })
     await this.#budget.release(this.#name)

@@ -22,6 +22,7 @@ export class Alarm {
     })
   }
 
+  /** Makes sure that the alarm fires by this time. Does nothing if the time is undefined. */
   noLaterThan(atMs: number | undefined): void {
     if (atMs === undefined || atMs >= this.#atMs) {
       return

@@ -1,7 +1,11 @@
-// Manages the sockets of third-party clients, such as PeerJS and y-websocket, in one object. These
-// clients know nothing of Waypost's frames, pings or leases, so they have their own limits
-// (protocol/core/edge/compat/limits.ts) and their access expires at a fixed time. There is no
-// timer: an expired or silent socket is closed the next time the object uses it.
+// Manages the sockets of third-party clients, such as PeerJS and y-websocket, for the objects in
+// durable-objects/compat/. An object calls `accept` for each new socket, and `charge` or `readJson`
+// for each incoming frame.
+//
+// These clients know nothing of Waypost's frames or pings, and cannot renew their access. They
+// therefore have their own limits (protocol/core/edge/compat/limits.ts), and their access expires
+// at a fixed time. There is no timer: an expired or silent socket is closed the next time the
+// object uses it.
 
 import type { Grant, RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
@@ -32,11 +36,11 @@ export interface CompatState<Saved> {
  */
 export const COMPAT_VERSION = 3
 /**
- * Saving an attachment is slow, so the time of a socket's last frame is updated only when the saved
- * time is older than this fraction of the idle timeout.
+ * The time of a socket's last frame is stored in its attachment, which survives hibernation but is
+ * slow to write. We update it only when it is older than this fraction of the idle timeout.
  */
 const ACTIVITY_PRECISION = 0.2
-/** The share of a bucket that a frame may use. */
+/** Tells `BucketTable.take` that a frame may use all of a bucket's tokens. */
 const WHOLE_BURST = 1
 
 const decoder = new TextDecoder()
@@ -79,7 +83,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /**
-   * Returns a response with status 503 if the object or the client's address has too many sockets.
+   * Accepts the socket, calls `onOpen`, and returns undefined. If the object or the client's
+   * address has too many sockets, it returns a response with status 503 instead.
    */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     if (!this.admits(upgrade.caller)) {
@@ -103,7 +108,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /**
-   * These clients cannot bring a new token, so each socket depends on the one that it came with.
+   * Called when one of a user's tokens has been revoked. These clients cannot present a new token,
+   * so we check the token that each of the user's sockets connected with, and close the socket if
+   * that token is no longer valid. Resolves to true if the user still has sockets here.
    */
   async recheckSockets({ userId }: RevokedUser): Promise<boolean> {
     this.grants.noteRevocation(userId)
@@ -151,8 +158,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       this.save(socket)
     }
 
-    // Even where excess frames are only dropped, a flood closes the socket. That is why this block
-    // calls `super.exceeded`, which always closes.
+    // With `dropsExcess`, a client that exceeds its limits only loses frames. A far larger flood
+    // must still close its socket, so this block calls `super.exceeded`, which always closes.
     if (limits.dropsExcess) {
       if (length > FLOOD.frameLengthMax) {
         return super.exceeded(socket, 'too-large')
@@ -201,8 +208,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /**
-   * Charges the fan-out of a frame to its sender's address. Returns false if the frame must be
-   * dropped.
+   * Call this before forwarding one frame to many sockets. It charges the copies to the sender's
+   * address, and returns false if the frame must be dropped.
    */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
@@ -219,7 +226,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return this.isAlive(socket) && super.maySend(socket, length)
   }
 
-  /** Closes the socket if its access has ended, or if it has been silent for too long. */
+  /**
+   * Returns true if the socket is usable. If its access has expired, or it has been silent for too
+   * long, this closes the socket and returns false.
+   */
   isAlive(socket: WebSocket, nowMs = Date.now()): boolean {
     const state = this.#stateUnlessExpired(socket, nowMs)
     if (state === undefined) {
@@ -234,8 +244,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /**
-   * Only malformed frames count as offences, because an attacker can trick an honest client into
-   * sending too fast or reading too slowly.
+   * Closes a socket. A malformed frame is also recorded as an offence, which can lead to a ban.
+   * Other reasons are not, because an attacker can trick an honest client into sending too fast or
+   * reading too slowly.
    */
   override close(socket: WebSocket, code: RefusalCode): void {
     if (code === 'malformed') {
@@ -265,7 +276,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       return undefined
     }
 
-    // On an open edge, access never expires.
+    // If the edge has no access control, the socket has no `untilMs` and never expires.
     const { untilMs = Infinity } = this.tagsOf(socket)
     if (nowMs < untilMs) {
       return state

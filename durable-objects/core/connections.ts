@@ -1,9 +1,15 @@
-// Tracks a room's members and their sockets. Each socket's attachment stores the member's record
-// and a text note that the monitoring feature uses for its metrics, so that both survive
-// hibernation.
+// Tracks the members of a signaling room and their sockets. The room's state machine looks up
+// members here, through the `MemberDirectory` interface, and signaling-room.ts adds, saves and
+// removes them as the machine instructs.
 //
-// A member is found by its *address* in the room, which contains the number of its *slot*. Slots
-// are reused, so a lookup by slot may find a later member.
+// Each socket has an *attachment*, a small value that the platform keeps while the object
+// hibernates. It holds the member's record, and a text *note* that the monitoring feature uses for
+// its metrics.
+//
+// A member is found by its *address*, a number that identifies it within the room. The address
+// contains the number of the member's *slot*. Slots are reused after a member leaves, so a lookup
+// by slot may find a later member. If the edge has access control, each member also has a *lease*,
+// which holds its rights.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -117,7 +123,7 @@ export class Connections implements MemberDirectory {
     return socket && this.sockets.leaseOf(socket)
   }
 
-  /** Returns the frame that announces the member's rights, which is empty on an open edge. */
+  /** Returns the frame that announces the member's rights, or no bytes if it has no lease. */
   accessOf(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : accessFrame(member, lease)
@@ -149,6 +155,7 @@ export class Connections implements MemberDirectory {
     return isRegion(region) ? region : ''
   }
 
+  /** Returns the account whose storage budget pays for the writes that this member causes. */
   payerOf(member: ConnectedMember): Payer {
     const socket = this.#lastSockets.get(member)
     return socket && this.sockets.tagsOf(socket).payer
@@ -213,7 +220,7 @@ export class Connections implements MemberDirectory {
     return this.#createConnection(member, socket)
   }
 
-  /** After waking, this restores only the socket in that slot. */
+  /** Finds the connection in a slot. After hibernation, only that one socket is restored. */
   #findBySlot(slot: number): Connection | undefined {
     const connection = this.#bySlot.get(slot)
     if (connection !== undefined || this.sockets.isRestored) {

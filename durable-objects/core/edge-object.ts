@@ -1,6 +1,8 @@
-// The base class of all the edge's Durable Objects. It connects an object to the enabled features
-// and handles tracing. When it accepts a traced socket, the object exports the span itself. For a
-// traced RPC call, it returns its timing to the Worker instead.
+// `EdgeObject` is the base class of all the edge's Durable Objects. When an object starts, it lets
+// each enabled feature (an optional part of the edge, such as backups) attach a part to it.
+//
+// This file also handles tracing. When an object accepts a traced socket, it exports the span
+// itself. For a traced RPC call, it returns its timing to the Worker instead.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
@@ -22,8 +24,8 @@ export interface TraceSettings {
 }
 
 /**
- * This timeout is shorter than the Worker's, because a waiting object is billed and cannot
- * hibernate.
+ * How long an object waits for the trace collector. The Worker waits longer, but an object is
+ * billed while it waits and cannot hibernate.
  */
 const EXPORT_TIMEOUT_MS = 2_000
 

@@ -1,5 +1,13 @@
-// The interface between Durable Objects and features. `durable-objects/features.ts` lists the
-// features.
+// The interface between Durable Objects and features, which are the optional parts of the edge,
+// such as the blacklist and monitoring. `durable-objects/features.ts` lists them.
+//
+// A feature implements `ObjectFeature`, whose hooks the objects call. `ConnectedObject` and
+// `ObservedRoom` are what an object passes to those hooks. `PeerAdmission`, `RoomObserver` and
+// `ObjectPart` are what the hooks return.
+//
+// An *open* edge has no access control. On any other edge, each socket has a *lease*, which says
+// what its user may do and until when, and may have a *grant*, which identifies the user's token so
+// that it can be revoked.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -39,7 +47,7 @@ export interface ObjectFeature {
   attach?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
 }
 
-/** A grant records which user's token admitted a socket. `object` is the one that holds it. */
+/** Asks whether a grant is still valid. `object` is the object that holds the grant's socket. */
 export interface GrantQuestion {
   readonly env: ServiceEnv
   readonly network: string
@@ -91,16 +99,16 @@ export type BanTest = (peer: Uint8Array, lease: Pick<Lease, 'user'> | undefined)
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
   /**
-   * True if the room closed its sockets on waking because the edge's settings had changed. No
-   * `remove` effect is emitted for those sockets.
+   * True if the room closed its sockets after hibernation because the edge's settings had changed.
+   * Observers receive no `remove` effect for the members of those sockets.
    */
   hasClosedStale(): boolean
   members(): Iterable<ConnectedMember>
   /** Returns the member's region, or an empty string if it is unknown. */
   regionOf(member: ConnectedMember): Region | ''
   /**
-   * Returns the member's note, even just after the member has left. Each member has one note, which
-   * survives hibernation and holds the room's metrics.
+   * Returns the member's note, even just after the member has left. A note is a short text that is
+   * saved with the member's socket and survives hibernation. The monitoring feature uses it.
    */
   noteOf(member: ConnectedMember): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */

@@ -1,5 +1,7 @@
-// Combines the frames for a member into one WebSocket message, because sending a message costs
-// about the same whatever its length.
+// Combines the frames for a room's member into one WebSocket message, because sending a message
+// costs about the same whatever its length. For each *event*, such as a join or an incoming
+// message, signaling-room.ts calls `begin`, queues frames with `send` or `sendAll`, and calls
+// `end`.
 //
 // Frames from the same event are always batched. In a busy room, frames from several events are
 // batched too: we flush from a 0 ms timer, which fires after all queued events. In a quiet room
@@ -104,8 +106,8 @@ export class FrameBatcher {
   send(connection: Connection, frame: Uint8Array): void {
     this.#includeInNextFlush(connection)
 
-    // Without a timer, each event would cost this member one message. `#flush` subtracts the
-    // messages that are really sent.
+    // To learn whether the timer pays off, we count the messages that flushing after each event
+    // would have sent, which is one per member and event. `#flush` subtracts those really sent.
     if (connection.lastEventNumber !== this.#eventNumber) {
       connection.lastEventNumber = this.#eventNumber
       this.#messagesSaved++
@@ -159,7 +161,11 @@ export class FrameBatcher {
     return skipped
   }
 
-  /** Returns false if the pause is over, in which case this frame starts a round. */
+  /**
+   * Decides whether a frame for everyone must wait. During the pause after a round, this schedules
+   * the next round and returns true. If the pause is over, it starts a new pause and returns false,
+   * and the caller sends the frame as usual.
+   */
   #holdForNextRound(members: number): boolean {
     const pauseMs = members * PAUSE_MS_PER_MEMBER
     if (this.#isRoundScheduled) {

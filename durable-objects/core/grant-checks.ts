@@ -1,9 +1,11 @@
-// A grant records which user's token admitted a socket. This class asks the feature that can revoke
-// tokens whether a grant is still valid. The same call tells that feature where the socket is, so
-// that a later revocation reaches this object.
+// Checks whether the token that admitted a socket has been revoked. A *grant* is the record that
+// identifies that token and its user. The `Sockets` of each object pass grants to this class, which
+// asks the feature that can revoke tokens. The same call registers this object with that feature,
+// so that the object is notified of the user's next revocation.
 //
-// An object asks after it has accepted the socket, so a join waits for nothing. A revocation comes
-// either before the question, and decides its answer, or after it, and finds this object listed.
+// To keep joins fast, an object accepts the socket first and checks afterwards. No revocation is
+// missed: one that happens before the check determines its result, and one that happens after the
+// check finds this object registered.
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
@@ -20,7 +22,10 @@ export class GrantChecks {
     this.#context = context
   }
 
-  /** Never rejects. A grant that could not be checked is `busy`, so its client tries again. */
+  /**
+   * Resolves to the grant's status, and never rejects. If the check fails, the status is `busy`,
+   * which tells the client to try again.
+   */
   async statusOf(grant: Grant): Promise<GrantStatus> {
     for (;;) {
       const check = { userId: grant.userId, isOutdated: false }
@@ -29,14 +34,18 @@ export class GrantChecks {
       const status = await this.#requestStatus(grant)
       this.#pending.delete(check)
 
-      // Only `valid` can have been overtaken by a revocation, in which case we ask again.
+      // If one of the user's tokens was revoked while we waited, an answer of `valid` may be out of
+      // date, so we ask again. Any other answer is final.
       if (status !== 'valid' || !check.isOutdated) {
         return status
       }
     }
   }
 
-  /** An answer that is on its way may be older than this revocation, so we ask again. */
+  /**
+   * Call this when one of a user's tokens is revoked. That user's pending checks may have been
+   * answered just before the revocation, so they are marked to be repeated.
+   */
   noteRevocation(userId: string): void {
     for (const check of this.#pending) {
       if (check.userId === userId) {
@@ -55,8 +64,9 @@ export class GrantChecks {
     try {
       return await retryOnce(() => checkGrant({ ...this.#context, grant }))
     } catch (error) {
-      // Rooms must keep working when Cloudflare accepts no more writes. Refusing a grant writes
-      // nothing, and no revocation can be stored meanwhile.
+      // A check fails when Cloudflare's write quota is used up, but rooms must keep working.
+      // Treating the grant as valid is safe: a revoked grant would have been refused without a
+      // write, and no new revocation can be stored until the quota resets.
       if (findQuotaProblem(error) !== undefined) {
         return 'valid'
       }

@@ -1,10 +1,12 @@
-// The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge
-// they also renew their leases. A *lease* says what a socket's user may do, and until when. Its
-// *grant* identifies the token behind it, if that token can be revoked.
+// Extends `Sockets` for Waypost's own clients, which send keep-alive pings and renew their leases.
+// A *lease* says what a socket's user may do, and until when. Sockets have leases only if the edge
+// has access control; an edge without it is called *open*. We tell each client when to renew, the
+// client asks the Worker, and the Worker checks its access again and has `renew` called here. A
+// lease's *grant* identifies the token behind it, if that token can be revoked.
 //
-// Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose
-// lease has ended is closed at the object's next event, before the client can send or receive
-// anything.
+// Leases need no alarms and no storage writes, because each is kept in its socket's attachment,
+// which survives hibernation. A socket whose lease has ended is closed at the object's next event,
+// before the client can send or receive anything.
 //
 // A user's devices share a key, so after a revocation we cannot tell which of the user's sockets it
 // concerns. All of them are then *in doubt*: their leases end within seconds, unless they are
@@ -42,7 +44,10 @@ function renewAtMs(lease: ActiveLease): number {
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #options: LeaseOptions<State>
   readonly #leases = new WeakMap<WebSocket, ActiveLease>()
-  /** The checks of new sockets' grants. An object cannot hibernate while one is under way. */
+  /**
+   * The pending check of each new socket's grant. It need not be persisted, because an object
+   * cannot hibernate while a check is under way.
+   */
   readonly #firstChecks = new WeakMap<WebSocket, Promise<void>>()
   /**
    * A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not
@@ -81,7 +86,8 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /**
-   * Returns the check of a new socket's grant while it is under way. It closes a revoked socket.
+   * A new socket is accepted before its grant has been checked. While that check is pending, this
+   * returns its promise. By the time it resolves, the socket is closed unless the grant is valid.
    */
   firstCheckOf(socket: WebSocket): Promise<void> | undefined {
     return this.#firstChecks.get(socket)
@@ -105,8 +111,9 @@ export class LeasedSockets<State> extends Sockets<State> {
       return true
     }
 
-    // What the object has granted this socket was meant for its user, and only that user's
-    // revocations reach it. So a thief must not be able to pass it on to another account.
+    // A renewal must not change the socket's user. Otherwise someone with a stolen device could
+    // renew with their own account, keep what the socket was given as the original user, and be out
+    // of reach of that user's revocations.
     const { grant } = lease
     if (grant?.userId !== current.grant?.userId) {
       this.close(socket, 'token-expired')
@@ -145,7 +152,10 @@ export class LeasedSockets<State> extends Sockets<State> {
     return true
   }
 
-  /** Puts the user's sockets in doubt, and returns true if there are any. */
+  /**
+   * Called when one of a user's tokens has been revoked. It shortens the leases of that user's
+   * sockets and asks their clients to renew at once. Returns true if the user has sockets here.
+   */
   recheckSockets(user: RevokedUser): boolean {
     this.closeExpired()
     this.grants.noteRevocation(user.userId)
@@ -163,7 +173,9 @@ export class LeasedSockets<State> extends Sockets<State> {
       return false
     }
 
-    // An idle room must notice too, so that its members end their direct links with the device.
+    // Leases are normally checked at the next event, but an idle room may have none. This timer
+    // closes the sockets that were not renewed, so that the other members learn of it and end their
+    // direct links with the revoked device.
     setTimeout(() => {
       this.closeExpired()
       this.#options.onRevoked?.(user)
@@ -177,9 +189,9 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /**
-   * Resolves to true if no revocation can concern this socket. Call it right before a change that
-   * a removed device must not make. Otherwise it closes the socket, and an honest client repeats
-   * its request on the next one.
+   * Call this right before a change that a revoked device must not make. It waits for the first
+   * check of the socket's grant, and resolves to true if the socket is open and not in doubt. A
+   * socket in doubt is closed, and an honest client then reconnects and repeats its request.
    */
   async confirmAccess(socket: WebSocket): Promise<boolean> {
     await this.#firstChecks.get(socket)

@@ -1,5 +1,5 @@
-// Sends the state of an object to the metrics service whenever it changes, and coalesces changes
-// that come in quick succession.
+// Sends the state of an object to the metrics service. The object, called a *source*, calls
+// `changed` whenever its state changes, and changes in quick succession share one report.
 //
 // A timer keeps an object awake, and one second of awake time costs about as much as one report. If
 // only a few changes come in a row, each is therefore sent immediately. Reports are delayed only if

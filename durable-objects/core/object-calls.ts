@@ -1,5 +1,9 @@
-// Helpers for calls between Durable Objects. Cloudflare documents that a stub stays broken after a
-// failure, and that a call must not be repeated if its error has `overloaded` set
+// Helpers for calls between Durable Objects. `retryOnce` repeats a failed call, `OrderedCalls` also
+// keeps the calls to each object in order, and `Shards` uses it for objects of one class that
+// divide their work between them.
+//
+// Cloudflare documents that a stub (the handle through which an object is called) stays broken
+// after a failure, and that a call must not be repeated if its error has `overloaded` set
 // (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'

@@ -1,6 +1,7 @@
-// The one Durable Object class behind all services. Features list their services in
-// `ObjectFeature.services`, and protocol/core/edge/service-object.ts explains how callers reach
-// them.
+// The one Durable Object class behind all services. A *service* is a plain class with its own
+// storage, such as the audit log. The object's name says which service it hosts, and `run` forwards
+// calls to that service. Features list their services in `ObjectFeature.services`, and
+// protocol/core/edge/service-object.ts explains how callers reach them.
 
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'

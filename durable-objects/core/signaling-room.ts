@@ -346,7 +346,11 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
   }
 
-  /** A pending timer prevents hibernation. That time is billed, so the machine rarely asks. */
+  /**
+   * Keeps the object in memory for as long as the machine asks, by setting a timer that does
+   * nothing. A pending timer prevents hibernation, and that time is billed, so the machine rarely
+   * asks.
+   */
   #stayAwake(nowMs: number): void {
     const untilMs = this.#machine.awakeUntilMs
     if (untilMs === this.#awakeUntilMs) {
@@ -396,7 +400,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#banAbsentWhere(isBanned)
   }
 
-  /** Without this, a removed device could keep its links and its key by dropping its socket. */
+  /**
+   * After a revocation, bans the user's members that have no socket right now. Otherwise a revoked
+   * device could drop its socket to avoid the check, and keep its links and its key.
+   */
   #banAbsentDevices({ userId, peerIds }: RevokedUser): void {
     this.#banAbsentWhere((peer, lease) => {
       const isRevokedPeer = peerIds.includes(peerIdText(peer))
@@ -404,7 +411,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     })
   }
 
-  /** A member without a socket has no lease, so the test gets its last `access` frame instead. */
+  /**
+   * Bans the matching members that have no socket. Such a member has no lease, so the test is given
+   * the member's last `access` frame, which describes the same user.
+   */
   #banAbsentWhere(isBanned: BanTest): void {
     this.#dispatch({
       kind: 'banWhere',

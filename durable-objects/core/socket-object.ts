@@ -1,5 +1,6 @@
-// The base class of the Durable Objects that clients connect to. It passes the platform's socket
-// events on to the object's `Sockets`.
+// The base class of the Durable Objects that clients connect to. It handles WebSocket upgrades, and
+// passes close events and the Worker's access checks on to the object's `Sockets`. A subclass
+// provides `sockets`, decides in `accept` whether to take a new socket, and handles messages.
 
 import type { RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -9,7 +10,10 @@ import type { Refusal } from './feature.ts'
 import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets } from './sockets.ts'
 import { Upgrade } from './upgrade.ts'
 
-/** What leased-sockets.ts adds to `Sockets`. */
+/**
+ * The methods that leased-sockets.ts adds to `Sockets`. A lease is a socket's time-limited access,
+ * which the client must renew. Objects for third-party clients have no leases.
+ */
 interface Leases {
   closeExpired(): void
   renew(id: string, lease: Lease): Promise<boolean>

@@ -1,5 +1,6 @@
 // The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its
-// sockets here (decision 2).
+// sockets here (decision 2). This class accepts, finds and closes them, and enforces rate limits
+// and bans. leased-sockets.ts extends it for Waypost's clients, and compat-sockets.ts for others.
 //
 // A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they
 // identify the client that the Worker admitted, and let us find one socket among thousands. Its
@@ -90,7 +91,9 @@ const SWEEP_EVERY_MS = 1_000
 
 /** The open sockets of one object, each with a value of type `State`. */
 export class Sockets<State> {
+  /** The features that decide which peers may connect, such as the blacklist. */
   readonly admissions: Admissions
+  /** Checks whether a socket's grant, the record of the token that admitted it, was revoked. */
   protected readonly grants: GrantChecks
   protected readonly ctx: DurableObjectState
   protected readonly env: SocketSettings
@@ -158,7 +161,7 @@ export class Sockets<State> {
 
   /**
    * False if the sockets were admitted by a Worker whose settings differ from this object's. In
-   * that case, the clients' passes must not be renewed.
+   * that case, the object must not renew the clients' passes, which prove their peer ids.
    */
   get areCurrent(): boolean {
     return this.#fingerprint === admissionFingerprint(this.env)
@@ -526,8 +529,9 @@ export class Sockets<State> {
       return false
     }
 
-    // Keep checking after stale sockets have been found, because the platform does not list sockets
-    // that have a pending close event.
+    // The check is skipped from now on only if this socket is current. If it is stale, later
+    // sockets must be checked too, because the loop below can miss some: the platform does not list
+    // sockets that have a pending close event.
     this.#hasCheckedStaleness = fingerprint === this.#fingerprint && hasCurrentVersion
 
     if (this.#hasCheckedStaleness) {

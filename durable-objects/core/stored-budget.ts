@@ -1,6 +1,8 @@
-// The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts).
-// The platform delays each response until earlier writes are durable, so no approved charge is lost
-// in a restart.
+// The `budget` service, which limits how much the deployment writes to storage. Before an object
+// writes on behalf of a client, it calls `draw` to charge that client's account, the *payer*. The
+// accounting is done by the ledger in protocol/core/edge/budget/machine.ts, and this class stores
+// its state. The platform delays each response until earlier writes are durable, so no approved
+// charge is lost in a restart.
 
 import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
@@ -89,7 +91,8 @@ export class StoredBudget implements BudgetService {
   }
 
   #save(): void {
-    // If the write fails, the next status check retries the write and reports the failure.
+    // The time is reset first, so that it stays 0 if `put` throws. The next status check then
+    // retries the write and reports the failure.
     this.#savedAtMs = 0
     this.#kv.put<Stored>(KEY, { state: this.#ledger.state, savedAtMs: Date.now() })
     this.#savedAtMs = Date.now()

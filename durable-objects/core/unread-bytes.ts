@@ -1,6 +1,10 @@
-// Limits the memory taken by data that clients have not read, per socket, per address and per
-// object. Closing a socket does not free its buffer (workerd 1.20261208.1), so closed sockets count
-// too. See decision 3.
+// When a client stops reading, the frames that we send to it pile up in the object's memory. This
+// class limits those unread bytes per socket, per IP address and per object. sockets.ts calls `add`
+// before it sends a frame.
+//
+// Summing the buffers of all sockets for each frame would be slow, so we keep an upper bound and
+// recount only now and then. Closing a socket does not free its buffer (workerd 1.20261208.1), so
+// closed sockets count too. See decision 3.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
@@ -102,7 +106,10 @@ export class UnreadBytes {
     return true
   }
 
-  /** Recounts the address's sockets only if the cheap upper bound suggests that it is needed. */
+  /**
+   * Returns true if an address holds more than its share of unread bytes. Its sockets are recounted
+   * only if the cheap upper bound exceeds that share.
+   */
   isAtAddressLimit(name: string | undefined): boolean {
     const address = name === undefined ? undefined : this.#addresses.get(name)
     if (address === undefined || address.upperBound <= this.#addressMax) {
@@ -122,7 +129,10 @@ export class UnreadBytes {
     return backlog
   }
 
-  /** Adjusts the limits to the current total, and restarts the object if it stays over its own. */
+  /**
+   * Recounts all unread bytes, and chooses the limit per socket to suit the total. If the total has
+   * been above the object's limit for too long, this restarts the object.
+   */
   #recountAll(nowMs: number): void {
     let sum = 0
     for (const address of this.#addresses.values()) {

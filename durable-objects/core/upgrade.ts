@@ -16,6 +16,7 @@ export class Upgrade {
   readonly socket: WebSocket
   readonly headers: Headers
   readonly caller: SocketCaller
+  /** What the client may do, and for how long. Undefined if the edge has no access control. */
   readonly lease: Lease | undefined
   readonly #client: WebSocket
 

@@ -1,7 +1,11 @@
-// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine
-// (protocol/dht/shard/machine.ts), and forwards the machine's calls to the parent shard. Cloudflare
-// holds back responses until preceding writes are durable, so this class never has to await a
-// write.
+// The Durable Object that hosts one shard of the distributed hash table (DHT). A shard stores the
+// records whose keys begin with its prefix, and the Worker passes it clients' requests through
+// `execute`. A shard that grows too large or too busy *splits*: its two children take over longer
+// prefixes, and ask their parent for the records from before the split.
+//
+// The state machine in protocol/dht/shard/machine.ts makes all decisions. This class provides it
+// with storage and an alarm, and forwards its calls to the parent shard. Cloudflare holds back
+// responses until preceding writes are durable, so this class never has to await a write.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
@@ -158,8 +162,9 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /**
-   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep
-   * has no payer, because its report was paid for when the records were stored.
+   * Passes an input to the machine and performs its effects. `payer` is the account whose budget is
+   * charged for the resulting metrics report. A sweep of expired rows has no payer, because its
+   * report was paid for when the records were stored.
    */
   #receive(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
     const machine = this.#machine

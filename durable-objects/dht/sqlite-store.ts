@@ -1,5 +1,11 @@
-// The storage of a DHT shard in SQLite. `ShardStore` documents the methods. The first write
-// creates the tables, and until then `#tables.read()` returns undefined and the shard is empty.
+// The storage of a DHT shard in SQLite. The shard's state machine uses it through the `ShardStore`
+// interface, which documents the methods. The tables are in schema.ts and the SQL in statements.ts.
+// The first write creates the tables. Until then, `#tables.read()` returns undefined and the shard
+// is empty.
+//
+// A record's *slot* is its kind, such as a value or an announcement, and is stored as an index into
+// `SLOTS`. A *provider* is a peer that offers the content for a key, and a *head* is the signed
+// part of a provider's list of keys.
 
 import { asc, sum } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -168,7 +174,11 @@ export class SqliteShardStore implements ShardStore {
     db.insert(splits).values(split).onConflictDoUpdate({ target: splits.prefix, set: split }).run()
   }
 
-  /** Sweeps one page. A whole sweep goes through the records, and then through the providers. */
+  /**
+   * Deletes the expired rows among the next `rows` rows after the cursor. It returns the deleted
+   * rows as `gone`, the number of surviving rows as `left`, and the cursor for the next page. A
+   * whole sweep goes through the records, and then through the providers.
+   */
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
     const isRecords = table === 'records'
     const nextTable: SweepCursor | undefined = isRecords

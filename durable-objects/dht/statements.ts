@@ -1,4 +1,6 @@
-// The prepared SQL statements of a DHT shard, for the tables in schema.ts.
+// The prepared SQL statements with which sqlite-store.ts reads and writes the tables of a DHT
+// shard. schema.ts describes those tables. A record's *slot* is its kind, as an index into `SLOTS`,
+// and a *sweep* deletes a table's expired rows one page at a time.
 
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
@@ -59,8 +61,9 @@ function recordStatements(db: Database) {
       .limit(placeholder('limit'))
       .prepare()
 
-  // The slot numbers are written into the SQL as constants. The caller filters out expired rows,
-  // because SQLite would re-plan the statement for every bound timestamp.
+  // Finds the records for a key in all the slots that this kind of lookup accepts. The slot numbers
+  // are written into the SQL as constants. The caller filters out expired rows, because SQLite
+  // would re-plan the statement for every bound timestamp.
   const lookup = (of: LookupKind) => {
     const slotNumbers = SLOTS_OF[of].map((name) => SLOTS.indexOf(name))
     const slots = sql.raw(slotNumbers.join(', '))

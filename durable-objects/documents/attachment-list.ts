@@ -1,5 +1,7 @@
-// The attachments that belong to a document. Their chunks are in objects of their own, so that a
-// large file never delays an edit. The document lists them only in order to delete them with it.
+// Lists the attachments (uploaded files) that belong to a document, so that document-log.ts can
+// delete them together with it. Each file is stored in an object of its own, so that a large file
+// never delays an edit. An upload expires unless a document *adopts* it, and *detaching* it from
+// the document makes it expire again.
 
 import { getAttachment } from '../../protocol/attachments/service.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -13,7 +15,10 @@ const DELETE_BATCH = 40
 export class AttachmentList {
   readonly #ctx: DurableObjectState
   readonly #env: ServiceEnv
-  /** If an adoption overtook a detachment, the attachment would be kept without being listed. */
+  /**
+   * Runs adoptions and detachments one at a time. If they overlapped, an attachment could end up
+   * with no expiry and missing from the list, so that nothing would ever delete it.
+   */
   readonly #changes = new SerialQueue()
 
   constructor(ctx: DurableObjectState, env: ServiceEnv) {
@@ -26,8 +31,9 @@ export class AttachmentList {
   }
 
   /**
-   * Makes an upload live as long as the document. Resolves to false if it has already expired. It
-   * is listed before its expiry is cancelled, so that a crash cannot leave an orphan.
+   * Makes an upload live as long as the document. Resolves to false if it has already expired. We
+   * list it before we cancel its expiry, so that a crash in between cannot leave a file that
+   * nothing will delete.
    */
   adopt(id: string): Promise<boolean> {
     return this.#changes.run(async () => {

@@ -1,13 +1,16 @@
-// The Durable Object of one shared document. It provides sockets and storage to log-server.ts. If
-// the document is a user's catalogue, the object also stores the shares that are waiting for that
-// user (protocol/documents/shares.ts).
+// The Durable Object of one shared document. log-server.ts implements the document's protocol, and
+// this class provides it with sockets and storage. This class also tracks the document's
+// attachments, and uses its alarm to erase a document that was deleted or has been idle too long.
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 //
-// The *catalogue* is the private document that lists a user's other documents, and a *share*
-// announces one that the user has not opened yet. A *lease* holds the rights of a socket's token.
-// An *open* edge has no tokens.
+// Each user has a *catalogue*, a private document that lists the user's other documents. If this
+// document is a catalogue, the object also stores the *shares* that are waiting for its user, each
+// of which announces a document that the user has not opened yet (protocol/documents/shares.ts).
+//
+// The *roster* is the document's signed list of members, with a *slot* for each. A *lease* holds
+// the rights of a socket's token. An *open* edge has no tokens, and so no leases.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
@@ -202,8 +205,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    // Other members would append a live edit, even if it comes from a removed device. So an edit
-    // waits until the grant of a new socket has been checked.
+    // A live edit is relayed without being stored, but the members who receive it may append it to
+    // the log, even if it came from a revoked device. An edit on a new socket therefore waits until
+    // we know that the socket's token has not been revoked.
     const firstCheck = frame.kind === 'edit' ? this.sockets.firstCheckOf(socket) : undefined
     if (firstCheck !== undefined) {
       return firstCheck.then(() => this.#passToServer(socket, client, frame))
@@ -217,6 +221,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     client: LogClient,
     frame: DocumentFrame,
   ): Promise<void> | undefined {
+    // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
+    // valid one. Its live edits are dropped during that time.
     const mayBeRevoked = this.sockets.of(socket) === undefined || this.sockets.isInDoubt(socket)
     if (frame.kind === 'edit' && mayBeRevoked) {
       return undefined
@@ -250,7 +256,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return client
   }
 
-  /** Only the lease for a room's document has claims, because claims apply to a room. */
+  /**
+   * Describes a socket's peer and user for the other members. Claims, such as the user's role,
+   * apply to a room, so they are present only if this is a room's document.
+   */
   #describeSender(socket: WebSocket, { connectionId }: StoredRecord): Sender {
     const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
     const lease = this.sockets.leaseOf(socket)
@@ -260,8 +269,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Looks up whether an identity's key belongs to the lease's user, and if not, whether a thief may
-   * have it.
+   * Checks whether the lease's user may use an identity's key. The key is `usable` if it belongs to
+   * that user or to nobody. Another user's key is `exposed` if that user has replaced it or has
+   * removed a device that holds it, so that a thief may have it, and `foreign` otherwise.
    */
   async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
     if (lease === undefined) {
@@ -282,6 +292,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
    * with the most sockets. This keeps one member from locking out the admin.
    */
   #evictSocket(): void {
+    // Sockets that have not authenticated have no slot, so they are grouped under `undefined`.
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     let candidates = bySlot.get(undefined)
 
@@ -325,6 +336,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   // ---- shares -----------------------------------------------------------------------------------
 
+  /** Returns true if `admin` is an admin of this document, and `member` is in its roster. */
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
     const { roster } = this.#server.log
     if (roster.isDeleted) {
@@ -335,8 +347,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Resolves to false if the sender has no room left in this inbox. Rejects if the sender's budget
-   * is used up.
+   * Stores a share in this catalogue, and sends it to the user's connected devices. Resolves to
+   * false if too many shares are waiting already. Rejects if the sender's budget is used up.
    */
   async putShare(share: Share, payer: Payer): Promise<boolean> {
     const { storage } = this.ctx
@@ -495,8 +507,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * The expiry time includes a margin of 1%. With the default settings, it is therefore rewritten
-   * about every two days rather than for every log entry.
+   * Moves the expiry to one idle period from now, or removes it if the document must not expire.
+   * The time includes a margin of 1%, so that with the default settings it is rewritten about every
+   * two days rather than for every log entry.
    */
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage

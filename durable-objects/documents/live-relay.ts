@@ -1,6 +1,7 @@
-// Relays live frames, which are encrypted edits and presence that the edge does not store, and
-// tells each socket when others join or leave. Only sockets that have read the whole log once take
-// part. Those are called *present*.
+// Relays *live* frames between the sockets of one document, on behalf of log-server.ts. These are
+// encrypted edits and presence updates that the edge does not store. This class also tells each
+// socket when others join or leave. A socket takes part, and is called *present*, once it has read
+// the whole log for the first time.
 
 import { encode } from '../../protocol/core/base/codec.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -22,7 +23,11 @@ const SEAL_BYTES = 128
 export class LiveRelay {
   readonly #clients: ReadonlySet<LogClient>
   readonly #access: LogAccess
-  /** The sockets whose Sender all others know. After hibernation, we simply send it again. */
+  /**
+   * A socket's first presence frame includes its `Sender`, which identifies its peer and user. This
+   * set holds the sockets whose `Sender` all others have received. It is lost in hibernation, after
+   * which we simply send each `Sender` again.
+   */
   readonly #introduced = new Set<LogClient>()
 
   constructor(clients: ReadonlySet<LogClient>, access: LogAccess) {
@@ -60,7 +65,10 @@ export class LiveRelay {
     }
   }
 
-  /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
+  /**
+   * Makes a socket present, and sends `joined` to it and to the others. The others answer with
+   * their presence. The new socket knows none of them, so all must include their `Sender` again.
+   */
   beginPresence(client: LogClient): void {
     client.record.isPresent = true
     this.#introduced.clear()

@@ -1,4 +1,5 @@
-// Decides who a caller of a document's log is, and what it may do.
+// Decides who a caller of a document's log is, and what it may do. log-server.ts asks this class
+// before it serves or accepts entries, and live-relay.ts before it relays an edit.
 //
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
 // caller names its slot by presenting an *access key*, whose hash the slot contains.
@@ -45,16 +46,17 @@ export class LogAccess {
     return current ?? this.explainDenial(own.at(-1))
   }
 
-  /** For requests that do not come over a socket. */
+  /** Checks write access for a request that has no socket, such as an attachment's upload. */
   async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
     const slot = await this.authenticate(accessKey, caller)
     return !isDenial(slot) && this.hasContentFor(slot) && slot.role !== 'read'
   }
 
   /**
-   * Finds the caller's slot. A removed device still has its user's keys, and its thief may have an
-   * account of its own. So on an edge with logins, a member's keys work only with a token of that
-   * member's user. `checkedSlot` is a slot for which this socket has already passed that check.
+   * Finds the caller's slot, and checks that the caller may use it. A stolen device still has its
+   * user's keys after it is removed, and the thief could log in with another account. On an edge
+   * with logins, a member's keys therefore work only with a token of that member's user. That check
+   * is skipped for `checkedSlot`, for which this socket has already passed it.
    */
   async authenticate(
     accessKey: Uint8Array,
@@ -71,8 +73,9 @@ export class LogAccess {
   }
 
   /**
-   * Only the key of another identity than the caller's needs a lookup. The keys of a password, a
-   * group or an invitation belong to no user.
+   * Returns whether the caller may use the slot's key, or whether it belongs to another user. Most
+   * cases need no lookup: the caller's own key is always usable, and the key of a password, a group
+   * or an invitation belongs to no user.
    */
   async standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
     const isPassword = slot.number === 0 && slot.role !== 'admin'
@@ -85,6 +88,7 @@ export class LogAccess {
     return standing ?? 'usable'
   }
 
+  /** Returns the reason to give a caller whose slot has ended, or who never had one. */
   explainDenial(ended: RosterSlot | undefined): Denial {
     if (ended === undefined) {
       return 'unknown'

@@ -64,8 +64,9 @@ export function lacksRight(client: LogClient, right: 'send' | 'presence'): boole
 }
 
 /**
- * In a room's document, the role follows the token. A client opens it with a stored key, so this is
- * how it learns that it must ask for another.
+ * In a room's document, members share group slots, and the user's token decides whether a member
+ * gets the writers' key or the readers'. Returns true if the client has used a key that does not
+ * match its token, such as one stored before its rights changed. It must then ask for the other.
  */
 export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
   const maySend = !lacksRight(client, 'send')

@@ -1,4 +1,4 @@
-// What the writes to a document cost its writers' storage budgets.
+// Calculates what log-server.ts charges to a writer's storage budget for each write to a document.
 //
 // An admin must be able to remove a member even if the budget is used up. So each entry that adds a
 // slot to the roster pays in advance for the removal of that slot.
@@ -55,10 +55,12 @@ export function envelopeBytes({ envelopes }: LogEntry): number {
 }
 
 /**
- * Returns true if this entry is a removal that has been paid for in advance. Every removal follows
- * the end of a slot, so there are no more of them than were paid for, and their envelopes replace
- * older ones. But an admin could pad a removal, so it is free only if it is no larger than an
- * honest one, which lists each departing member's edits once.
+ * Returns true if this entry is a removal that has been paid for in advance, and so is free.
+ *
+ * Each removal follows the end of a slot, so there cannot be more removals than prepayments, and a
+ * removal's envelopes only replace older ones. However, an admin could pad a removal to store data
+ * for free. It is therefore free only if it is no larger than an honest removal, which lists one
+ * hash for each edit of a departing member.
  */
 export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
   const { ended = [], rotation } = change

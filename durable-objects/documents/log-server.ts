@@ -1,4 +1,7 @@
-// The edge's side of one document. It uses no platform APIs, so it also runs in the simulator.
+// The edge's side of one document's protocol. document-log.ts passes each socket's frames to
+// `receive`. This class keeps the log in log-store.ts, checks access with log-access.ts, and hands
+// unstored (*live*) frames to live-relay.ts. It uses no platform APIs, so it also runs in the
+// simulator.
 //
 // The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature
 // and its author's role, relays live frames between members, and asks a writer for a checkpoint
@@ -59,10 +62,16 @@ import {
 import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
 import { addUploadPart, dropUpload, isBlobOf, uploadedParts } from './uploads.ts'
 
-/** The roster entries with which users shut a thief out, or undo what it has done. */
+/**
+ * The roster entries with which users lock out a thief, or undo what the thief has done. They may
+ * be paid from a reserve, so that they still work when the normal storage budget is used up.
+ */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 
-/** Stands for `unreadSeq` if the client only passes on an entry that was made earlier. */
+/**
+ * The value of `unreadSeq` (see `#append`) if the client is only uploading an entry that was made
+ * earlier. We then do not check how much of the log the client has read.
+ */
 const NO_READ_CHECK = 0
 
 export interface LogServerOptions {
@@ -73,7 +82,7 @@ export interface LogServerOptions {
   nowMs(): number
   /** Called whenever a member reads or changes the document. */
   used(client: LogClient): void
-  /** Called before a member's socket receives its first last page. */
+  /** Called when a member's socket first catches up, just before it is sent the last page. */
   welcome?(client: LogClient): void
 }
 
@@ -144,7 +153,7 @@ export class LogServer {
     )
   }
 
-  /** For requests that do not come over a socket. */
+  /** Checks write access for a request that has no socket, such as an attachment's upload. */
   isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
     return this.#access.isWriter(accessKey, caller)
   }
@@ -370,7 +379,8 @@ export class LogServer {
     const parts = uploadedParts(client)
     const entry = await signatures.parse(bytes)
 
-    // A client goes on appending small edits while it uploads a checkpoint.
+    // Any entry but a small edit consumes the parts that the client has uploaded. A small edit must
+    // leave them alone, because a client keeps editing while it uploads a checkpoint.
     if (entry.kind !== 'edit') {
       dropUpload(client)
     }
@@ -399,8 +409,9 @@ export class LogServer {
       return this.#compact(client, entry, parts)
     }
 
-    // A checkpoint can only be replaced once an entry follows it. If it counted against that entry,
-    // a writer could fill the document for good with a single false checkpoint.
+    // A checkpoint can be replaced only after another entry has followed it. We therefore leave the
+    // checkpoint's size out when we check that first entry against the limit. Otherwise a writer
+    // could block the document for good with one checkpoint that fills it.
     const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
     if (usedBytes + storedBytes([entry]) > bytesMax) {
       this.#requestCheckpoint(client)
@@ -415,7 +426,7 @@ export class LogServer {
     const blobParts = isLarge ? parts : []
     await client.pay?.(storageCost([entry], blobParts))
 
-    // The page describes the log's head from before the append.
+    // Build the page before the append, because its `after` field must name the previous head.
     const frame = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
     const position = await signatures.advance(log.head, entry)
     log.append(entry, position, blobParts, nowMs())
@@ -467,8 +478,8 @@ export class LogServer {
   }
 
   /**
-   * Every writer that connects or appends is asked until one has answered, so a writer that ignores
-   * the request delays nothing.
+   * Asks this client for a checkpoint if the log has grown long. Until one arrives, we ask every
+   * writer that connects or appends, so a writer that ignores the request delays nothing.
    */
   #requestCheckpointIfDue(client: LogClient): void {
     if (isCheckpointDue(this.log.size, this.#options.checkpointEntries)) {
@@ -526,8 +537,8 @@ export class LogServer {
 
     const { bytesMax, nowMs } = this.#options
 
-    // A removal lists the entries that stay valid, so its author must know the checkpoint and the
-    // whole log.
+    // A removal lists the removed member's entries that stay valid, so its author must have read
+    // the checkpoint and the whole log. If it has not, we pause edits so that it can catch up.
     const hasUnreadChanges = unreadSeq <= log.head.seq || !client.record.isCurrent
     const isBehind = unreadSeq !== NO_READ_CHECK && hasUnreadChanges
     if (kind === 'remove' && isBehind) {
@@ -535,8 +546,9 @@ export class LogServer {
       return 'stale'
     }
 
-    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
-    // cannot block its own removal by filling the log.
+    // A writer must not be able to block its own removal by filling the log. So only `create`,
+    // `invite` and `add` count the whole log against the limit. Other entries count half the
+    // roster's size, which lets the roster grow to about twice the limit. `undelete` is exempt.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
     const usedBytes = isOptional ? log.bytes : log.rosterBytes / 2
     if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
@@ -573,7 +585,7 @@ export class LogServer {
     return 'ok'
   }
 
-  /** Charges for a run of roster entries. Those that shut a thief out may use the reserve. */
+  /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
   #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange) {
     const extra = run[0]?.kind === 'create' ? NEW_DOCUMENT_COST : prepaymentFor(run)
     const isDemotion = run.length === 1 && change.added?.isDemoted === true
@@ -605,8 +617,9 @@ export class LogServer {
       return false
     }
 
-    // Members pass on each other's entries, and would do so for a removed device too. So we refuse
-    // an entry signed with an exposed key, unless this socket is restoring a lost document.
+    // A key is *exposed* if a thief may have it. Honest members upload each other's entries, and
+    // would do so for a thief's too, so it is not enough to check the uploader. We refuse any entry
+    // signed with an exposed key, unless this socket is restoring a lost document.
     if (signer === undefined || client.record.hasCreated) {
       return true
     }
@@ -649,8 +662,9 @@ export class LogServer {
   ): void {
     const { log } = this
 
-    // The payment for an envelope passes on to its replacement, even if the removal has left that
-    // out. The next free removal could otherwise bring envelopes that nobody has paid for.
+    // A removal replaces the members' envelopes. The bytes of the old ones are credited to the
+    // budget only as far as the new ones were paid for. This includes new envelopes that the entry
+    // should have brought but left out, or the next free removal could add them unpaid.
     const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
     const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
     const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes

@@ -1,6 +1,9 @@
-// Storage for one document: its roster, its checkpoint, the entries after the checkpoint, and its
-// backups. An append writes one row. A backup is a replaced log whose rows have not been deleted,
-// so keeping one copies nothing and cannot fail.
+// The storage behind log-server.ts for one document: its roster, its checkpoint, the entries after
+// the checkpoint, and its backups. An append writes one row.
+//
+// A *backup* lets an admin recover from a writer's bad checkpoint. It is an earlier checkpoint with
+// the entries after it, whose rows we have not deleted, so keeping one copies nothing and cannot
+// fail.
 //
 // The *roster* is the signed list of members. A *checkpoint* is a snapshot that replaces the log's
 // beginning. A *seq* numbers the log's entries, and a *blob* is content too large for an entry.
@@ -151,7 +154,10 @@ export class LogStore {
     return this.#rosterRow(version - 1)?.atMs ?? 0
   }
 
-  /** Returns the number of bytes freed by dropping obsolete envelopes. */
+  /**
+   * Applies and stores a roster entry. The entry may make earlier *envelopes* obsolete, which hold
+   * the document's keys encrypted for one member. Returns the bytes freed by dropping those.
+   */
   changeRoster(entry: LogEntry, change: RosterChange, nowMs: number): number {
     const bytesWithEntry = this.rosterBytes + storedBytes([entry])
     this.#saveRoster(this.roster.apply(entry, change), nowMs)
@@ -163,8 +169,9 @@ export class LogStore {
   }
 
   /**
-   * Returns one page of the roster. Among the entries of earlier epochs, consecutive changes by one
-   * admin need only the last signature.
+   * Returns one page of the roster, which never ends within a run of entries that share one
+   * signature. To save space, an entry's signature is omitted if the next entry covers it and has
+   * no envelopes.
    */
   rosterAfter(version: number): Uint8Array[] {
     const entries: LogEntry[] = []
@@ -240,7 +247,10 @@ export class LogStore {
     return entries.map(encodeLogEntry)
   }
 
-  /** Returns a page of the newest version that was stored by this date, if one is left. */
+  /**
+   * Returns a page of the document as it was at `dateMs`, from the current log or from a backup.
+   * Returns undefined if we no longer have a version that old.
+   */
   versionPage(dateMs: number, afterSeq: number): VersionPage | undefined {
     const log = this.#logs.findLast(({ checkpoint }) => checkpoint.atMs <= dateMs)
     if (log === undefined) {
@@ -320,7 +330,10 @@ export class LogStore {
     return { checkpoint: this.checkpoint, lastSeq: this.head.seq }
   }
 
-  /** Oldest first. Logs share entries if a checkpoint ended before the last entry. */
+  /**
+   * The backups and the current log, oldest first. Two of them share entries if the later one's
+   * checkpoint ends before the earlier one's last entry.
+   */
   get #logs(): LogVersion[] {
     return [...this.#backups.logs, this.#currentLog]
   }

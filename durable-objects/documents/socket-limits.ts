@@ -1,4 +1,4 @@
-// The limits on the sockets of a document's log, and on the frames that they may send.
+// The limits that document-log.ts applies to a document's sockets and to the frames that they send.
 
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
@@ -11,9 +11,10 @@ import type { DocumentFrame } from '../../protocol/documents/frames.ts'
 export const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 
 /**
- * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an
+ * Maximum number of sockets per document, which limits how many copies of a relayed frame are sent.
+ * It is enough for all peers of a full room and the application's server. At the limit, an
  * unauthenticated socket is closed with `edge-busy` to make room. If there is none, the member with
- * the most sockets loses one. A full room and the application's server fit together.
+ * the most sockets loses one.
  */
 export const DOCUMENT_SOCKETS_MAX = 1_024
 
@@ -29,6 +30,7 @@ export const DOCUMENT_UNREAD_MAX = 32 * MIB
  */
 export const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
 
+/** How many tokens of `DOCUMENT_RATE` each kind of frame costs, and each of its bytes. */
 export const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
 
 /**

@@ -1,10 +1,10 @@
-// Stores an identity's devices in its first mailbox. protocol/mail/mailbox/device-roster.ts has the
-// rules.
+// Stores the list of an identity's devices. Each device has its own mailbox, and relay-mailbox.ts
+// keeps this list in the first of them. protocol/mail/mailbox/device-roster.ts has the rules.
 //
-// The *roster* lists the devices. A device's index in it is its *slot*, which determines its
-// mailbox. Each removed device also has a *tombstone*, a row of its own that keeps it from
-// enrolling again. In a bounded list, later removals would push a device out, and so let it back
-// in.
+// The list is called the *roster*. A device's index in it is its *slot*, which determines its
+// mailbox. Each removed device also has a *tombstone*, which keeps it from enrolling again.
+// Tombstones have rows of their own, because in a list of limited length, later removals would push
+// out an old tombstone and so let its device back in.
 
 import {
   type Admission,
@@ -24,11 +24,11 @@ const REMOVED_PREFIX = 'removed/'
 interface Tombstone {
   /** True if the tombstone is kept even when an abandoned mailbox is deleted. */
   readonly outlivesMailbox: boolean
-  /** The login that the removal has ended. A later one lets the device come back. */
+  /** When the removed device had logged in. A later login lets the device enrol again. */
   readonly loggedInAtMs?: number | undefined
 }
 
-/** Marks a roster as signed out, without making it look as if a removal had just happened. */
+/** A value for `removedAtMs` that marks a roster as signed out, but not as changed recently. */
 const LONG_AGO_MS = 0
 
 export class DeviceRegistry {
@@ -83,7 +83,7 @@ export class DeviceRegistry {
     this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })
   }
 
-  /** Returns the slot that the device had, or -1 if it had none. */
+  /** Removes a device and stores its tombstone. Returns its slot, or -1 if it had none. */
   remove(removal: DeviceRemoval): number {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
@@ -116,7 +116,10 @@ export class DeviceRegistry {
   }
 }
 
-/** A removal that ended no login cannot be undone by logging in again. */
+/**
+ * Returns true if the device has logged in since the login that its removal ended. If either time
+ * is unknown, the removal stands.
+ */
 function hasLoggedInAgain(request: DeviceRequest, tombstone: Tombstone): boolean {
   if (request.loggedInAtMs === undefined || tombstone.loggedInAtMs === undefined) {
     return false

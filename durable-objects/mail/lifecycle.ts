@@ -1,5 +1,6 @@
-// Tracks when a mailbox's owner was last seen, and detects abandoned mailboxes so that their
-// storage and metrics can be deleted.
+// Detects abandoned mailboxes, so that their storage and metrics can be deleted. A mailbox stores
+// the time at which it will count as abandoned. relay-mailbox.ts calls `noteOwnerSeen` to postpone
+// that time whenever the owning device uses the mailbox, and calls `check` from its alarm.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -114,7 +115,10 @@ export class MailboxExpiry {
     return true
   }
 
-  /** True if this mailbox holds the device list and another device's mailbox still exists. */
+  /**
+   * Each device of an identity has a mailbox, and the first one also holds the list of devices.
+   * Resolves to true if this is the first mailbox and another device's mailbox still exists.
+   */
   async #isNeededByOtherDevices(): Promise<boolean> {
     const { name } = this.#ctx.id
     const mailbox = parseMailboxName(name)

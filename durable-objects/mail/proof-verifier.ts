@@ -1,7 +1,9 @@
-// Verifies the proof that comes with each put. Keys are derived on first use and cached.
+// Checks for relay-mailbox.ts that a sender may write to the mailbox. The HMAC keys that this needs
+// are derived on first use and cached.
 //
-// A *put* is a request to store one envelope. A contact proves its right with a MAC under the
-// owner's access key, and a stranger with a proof of work.
+// A *put* is a request to store one envelope (an encrypted message), and comes with a proof. A
+// *contact* has been given one of the owner's access keys, and proves that with a MAC. A *stranger*
+// must solve a challenge from the edge as a proof of work.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'

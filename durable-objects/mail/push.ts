@@ -1,5 +1,7 @@
-// Web Push for a mailbox: wakes the owner's device when mail arrives while that device is offline.
-// The push has no content.
+// Sends a Web Push notification, without any content, to wake a mailbox's owner. relay-mailbox.ts
+// calls `notify` when mail arrives while the owning device is offline. Each push starts a *quiet
+// period* in which no other is sent. The end of that period is stored in one row together with the
+// device's push subscription.
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'

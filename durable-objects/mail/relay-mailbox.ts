@@ -1,4 +1,6 @@
-// The Durable Object of one mailbox.
+// The Durable Object of one mailbox. It stores *envelopes* (encrypted messages) until their
+// recipient acknowledges them, and a request to store one is called a *put*. It also hands out the
+// recipient's *prekeys*, the public keys with which a sender starts an encrypted session.
 //
 // The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete.
 // This class provides the machine's storage, the owner's socket and the alarm. Before it calls the
@@ -192,7 +194,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.sockets.close(previous, 'superseded')
     }
 
-    // This loads the machine before the socket is added, or it would try to resume that socket.
+    // Reading `#machine` loads it, which must happen before the new socket is added. On loading, it
+    // resumes every open socket as if that socket had survived hibernation.
     const stored = this.#machine.stats(Date.now()).envelopes
     this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
     this.#sendToOwner(this.#openingFrames(upgrade, stored))
@@ -425,8 +428,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   // The roster's methods are called on the first mailbox, and the others on a device's own.
 
   /**
-   * To senders, the mailbox of a replaced identity no longer exists. That makes them look the user
-   * up again.
+   * Returns true if the mailbox exists for senders. Once a user has replaced their identity, the
+   * old mailbox is reported as missing, which makes senders look the user up again.
    */
   opened(): boolean {
     return this.#ownerStore.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
@@ -534,7 +537,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
   }
 
-  /** Vacates the mailbox for a device that has replaced another. Repeating that does nothing. */
+  /**
+   * Empties the mailbox for a new device that takes it over from another. The new device's
+   * enrolment time is stored, so that a repeated call does not delete that device's own mail.
+   */
   clearFor(enrolledAtMs: number): void {
     const { kv } = this.ctx.storage
     if ((kv.get<number>(CLEARED_FOR_KEY) ?? 0) >= enrolledAtMs) {
@@ -626,7 +632,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       }
     }
 
-    // Refusals and repeats change the metrics, but not the machine's `changes`.
+    // `#dispatch` reports to the metrics service only if the machine's `changes` counter has moved.
+    // Refusals and duplicates change the metrics without moving it, so we report them here.
     if (refusal !== undefined || stored.some(({ known }) => known)) {
       this.#reporter.changed(payer)
     }
@@ -648,8 +655,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
-   * After hibernation, an old socket's close event can arrive when the owner has already
-   * reconnected.
+   * Called when the owner's socket closes. After hibernation, an old socket's close event can
+   * arrive when the owner has already reconnected, so we do nothing if a socket is still open.
    */
   #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) {
@@ -762,6 +769,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 /** Messages of low priority, such as receipts, cause no push notification. */
 const wakesOwner = ({ priority }: Put) => priority !== 'low'
 
+/** Returns a random number that distinguishes this run of the machine from earlier ones. */
 function randomIncarnation(): number {
   const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2))
   return (high * 2 ** 32 + low) % SEQ_LIMIT

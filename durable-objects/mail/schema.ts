@@ -40,8 +40,9 @@ export const owners = sqliteTable('owners', {
 })
 
 /**
- * The two most recent prekey publications. All one-time prekeys of a publication share its row, so
- * publishing writes one row.
+ * The two most recent *publications*, which are the batches of prekeys (public keys for starting an
+ * encrypted session) that the owner uploads. All one-time prekeys of a publication share its row,
+ * so publishing writes one row.
  */
 export const publications = sqliteTable('publications', {
   number: integer().primaryKey(),

@@ -1,5 +1,7 @@
-// A mailbox's storage in SQLite. The tables are only created when the owner opens the mailbox, so
-// requests to a mailbox that does not exist store nothing.
+// A mailbox's storage in SQLite, as used by relay-mailbox.ts. `SqliteEnvelopeStore` holds the
+// envelopes (encrypted messages). `SqliteOwnerStore` holds the owner's access rules and prekeys,
+// the public keys with which senders start sessions. The tables are only created when the owner
+// opens the mailbox, so requests to a mailbox that does not exist store nothing.
 //
 // Cloudflare bills each row written, so the mailbox's counters have no row of their own. Deleting
 // envelopes empties one of their rows and leaves the counters in it, and the row with the highest
@@ -78,7 +80,10 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     this.#tables = tables
   }
 
-  /** This also loads the index of rows, so call it before any other method. */
+  /**
+   * Returns the metadata of all envelopes, oldest first. This also loads the index of rows, so call
+   * it before any other method.
+   */
   heads(): Iterable<EnvelopeHead> {
     const heads: EnvelopeHead[] = []
     this.#emptyRows.length = 0
@@ -225,6 +230,7 @@ export class SqliteOwnerStore implements OwnerStore {
     return this.#kv.get<PrekeyDraw[]>(DRAWS_KEY) ?? []
   }
 
+  /** Removes and returns the oldest unused one-time prekey, and records the request for it. */
   drawOneTime(draw: PrekeyDraw) {
     const db = this.#tables.read()?.db
     const row = db

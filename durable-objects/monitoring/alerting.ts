@@ -1,5 +1,7 @@
-// Checks the recent metrics against their thresholds, and sends alerts to the webhook ALERT_URL.
-// The alerts are stored in the backlog (backlog.ts), a single row whose writes are rate-limited.
+// The part of the metrics service that raises alerts. `check` compares the recent metrics with
+// their thresholds, and the object's alarm calls `sendDue`, which posts notices about the alerts to
+// the webhook ALERT_URL. The alerts are stored in the backlog (backlog.ts), a single row whose
+// writes are rate-limited.
 
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -92,7 +94,8 @@ export class Alerting {
   async sendDue(): Promise<void> {
     this.#alarm.fired()
 
-    // This alarm takes a token from the bucket, even if the bucket is empty.
+    // Count this alarm against `ALARM_RATE`. It has fired already, so it takes a token even if the
+    // bucket is empty, which `take` would refuse to do.
     const { state } = this.#backlog
     state.alarmsPaidUntilMs =
       Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond

@@ -1,5 +1,7 @@
-// Stores the reported outcomes of direct connection attempts (protocol/monitoring/attempts.ts),
-// with one row for each pair of providers and NAT types.
+// Stores whether peers' attempts to connect directly have worked (protocol/monitoring/attempts.ts),
+// so that the metrics service can tell which kinds of attempt are likely to fail. A *pair*
+// describes the two sides of an attempt by their internet providers and NAT types. Each pair has
+// one row, in which the reported outcomes are kept as *votes*.
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import {

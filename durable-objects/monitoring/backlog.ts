@@ -83,7 +83,8 @@ export class Backlog {
       return false
     }
 
-    // A sampled row stands for sixteen, and saving the sample writes one more.
+    // Each of the rows has a chance of one in sixteen to be sampled. A sample counts as sixteen
+    // rows, plus the one that `save` writes to record it.
     if (Math.random() * SAMPLED_ROWS < rows) {
       state.spent.set(payer, spent + SAMPLED_ROWS + 1)
       this.save()

@@ -1,6 +1,10 @@
-// Stores counts over time. A report writes only the row for the current minute. The first report of
-// a new hour rolls the finished minutes up into rows for their hour and their day, and deletes old
-// rows. So the history needs no alarm, and an idle deployment costs nothing.
+// Stores the history of the metrics service: *counts* of events for each minute, hour and day. The
+// length of a row's period is its *step*. A minute's row may also hold *gauges*, which are samples
+// of the current state, such as the number of connections.
+//
+// A report writes only the row for the current minute. The first report of a new hour *rolls up*
+// the finished minutes, which adds them to the rows for their hour and their day, and deletes old
+// rows. The history therefore needs no alarm, and an idle deployment costs nothing.
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'

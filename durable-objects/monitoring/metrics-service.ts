@@ -196,8 +196,9 @@ export class MetricsService implements SourceService, MetricsApi {
   }
 
   /**
-   * Adds counts to the backlog. They move on into the history at once if their payer has allowance
-   * left, and all waiting counts do if they are overdue.
+   * Adds counts to those that are waiting in the backlog for this network. If the report's payer
+   * was charged, that network's counts are then written to the history. Otherwise they keep
+   * waiting, except that once per `COUNTS_WAIT_MS` the counts of all networks are written.
    */
   #addCounts(network: string, counts: Metrics, isCharged: boolean, kind?: SourceKind): void {
     const { state } = this.#backlog
@@ -206,7 +207,8 @@ export class MetricsService implements SourceService, MetricsApi {
     const hasOwnEntry = isCharged || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
     const key = hasOwnEntry ? network : NO_NETWORK
 
-    // The saved backlog is unaffected if these counts move straight on, and take no others along.
+    // The backlog must be saved again if these counts stay in it, or if they take earlier counts
+    // out of it. Counts that merely pass through leave it as it was.
     const hasBacklogChanged = !isCharged || waiting.has(key)
     waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
 

@@ -1,5 +1,7 @@
-// Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while
-// the room hibernates.
+// Collects a signaling room's metrics and sends them to the metrics service. The room calls
+// `observe` with the effects of each event, and `receive` with what members report about
+// themselves. This class feeds both to the room monitor (protocol/monitoring/room-monitor.ts), and
+// keeps the monitor's state while the room hibernates.
 //
 // The state lives in the attachments of the members' sockets, which cost no rows. Each attachment
 // has a JSON note with that member's last report, and the first member's note also holds the state
@@ -163,7 +165,7 @@ export class RoomReporter implements RoomObserver {
     return undefined
   }
 
-  /** The report is charged to this member's budget. */
+  /** Schedules a report of the room, and charges it to the budget of the member that caused it. */
   #scheduleReport(member: ConnectedMember): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
     this.#reporter.changed(this.#room.payerOf(member), weight)
@@ -298,8 +300,9 @@ export class RoomReporter implements RoomObserver {
 }
 
 /**
- * The sender's span takes its id from the message's id, so that the receivers can name it as their
- * parent. Spans name no peer.
+ * Converts a span that a client has reported for one message into a trace span. The sender's span
+ * takes its id from the message's id, so that the receivers can name it as their parent. For
+ * privacy, spans contain no peer ids.
  */
 function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, type, isSender, outcome, agoMs } = span

@@ -1,6 +1,9 @@
-// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report
-// that exceeds its payer's allowance is held in the backlog (backlog.ts), where it takes precedence
-// over the source's row.
+// Stores the last report of each *source* (a room, mailbox, shard or topic) for metrics-service.ts,
+// and adds up their *gauges*, the numbers that describe each source's current state.
+//
+// Each client may cause only so many row writes a day. A report beyond that allowance is
+// *deferred*: it is held in the backlog (backlog.ts) instead of the table. Every read therefore
+// merges the two, and a deferred report takes precedence over its source's row.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'

@@ -1,5 +1,6 @@
-// The service that lists the hops of one network. It knows nothing about users except how many
-// there are.
+// The service that lists the hops of one network, for private messaging. Each hop calls `renew`
+// regularly to stay listed, and all clients poll `list`. The service knows nothing about users
+// except how many there are.
 //
 // *Hops* are the peers that forward private messages, each in one of three layers. A hop's
 // *records* are its signed encryption keys. Time is counted in *ticks*, whose length is a setting.
@@ -34,7 +35,10 @@ export class HopDirectory implements HopDirectoryService {
   readonly #entryLifetimeMs: number
   readonly #tables: Tables
   readonly #rows: Map<string, Row>
-  /** The snapshot of the list that everyone gets in this round. `one` is its row's constant key. */
+  /**
+   * The snapshot of the list that everyone gets during the current polling period, or *round*.
+   * `one` is the constant key of the single row that stores it.
+   */
   #frozen: typeof rounds.$inferSelect
 
   constructor(ctx: DurableObjectState, env: PrivateSettings) {
@@ -120,8 +124,9 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Publishes that an envelope has been stored. The sender learns of it by polling the same hop
-   * list as everyone else.
+   * Called when a hop of the last layer has stored a message in its recipient's mailbox. The
+   * message's id is published with the hop list, so that the sender learns of the delivery by
+   * polling the same list as everyone else, without revealing which message is theirs.
    */
   stored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)

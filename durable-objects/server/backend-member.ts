@@ -1,5 +1,7 @@
-// The Durable Object that runs the ordinary client for the application's server. It lends that
-// client its storage and its alarm. Decision 16 explains the design.
+// The Durable Object through which the application's server takes part in a network. It runs the
+// ordinary Waypost client, here called the *member*, and gives that client this object's storage
+// and alarm. The Worker passes each of the server's requests to `run`, as an encoded *job*.
+// Decision 16 explains the design.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'

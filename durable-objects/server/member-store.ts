@@ -1,4 +1,5 @@
-// Stores the backend's data in its object. A value that is too large for one row is split.
+// The key-value store of the client that backend-member.ts runs for the application's server. It
+// uses that object's storage, and splits a value that is too large for one row into parts.
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { MIB } from '../../protocol/core/base/units.ts'

@@ -1,11 +1,12 @@
-// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
-// (protocol/topics/relay/machine.ts), and provides that machine with sockets, calls to other relay
-// objects, and signature verification.
+// The Durable Object behind one node of a topic's relay tree. A *topic* is a publish-subscribe
+// channel, and its *relay tree* is the set of objects over which its subscribers are spread. This
+// class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that machine with
+// sockets, calls to other relay objects, and signature verification.
 //
-// A large topic has several such objects, which call each other to forward messages. A *lease* is a
-// subscriber's time-limited access on an edge that requires tokens. Such an edge also *endorses*
-// the key of each publisher by signing it. A *sweep* removes the subscribers that have stopped
-// pinging.
+// The objects of a large topic call each other to forward messages. A *closed* edge requires
+// tokens, and an *open* one does not. On a closed edge, each subscriber has a *lease*, which is its
+// time-limited access, and the edge *endorses* the key of each publisher by signing it. A *sweep*
+// removes the subscribers that have stopped pinging.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -194,8 +195,9 @@ export class TopicRelay extends SocketObject<Settings> {
     const earlier = new Set(this.#pendingCalls)
     this.#dispatch({ kind: 'call', call })
 
-    // An object without subscribers cannot detect its own crash. It therefore responds only after
-    // forwarding the messages, so that a crash makes the caller's call fail.
+    // If an object without subscribers crashes, no socket closes, so nobody would notice that its
+    // messages were lost. It therefore responds only after it has forwarded them, so that a crash
+    // makes the caller's call fail.
     if (this.#machine.subscribers.size === 0) {
       const newCalls = [...this.#pendingCalls].filter((pending) => !earlier.has(pending))
       await Promise.all(newCalls)

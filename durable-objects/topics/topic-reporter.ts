@@ -1,5 +1,6 @@
-// Reports a topic to the metrics service. Only the root object reports, and only while it is awake
-// to handle another event.
+// Reports a topic's size and message rate to the metrics service. A large topic is spread over a
+// tree of objects (topic-relay.ts), of which only the root reports. The root calls `observe` while
+// it is handling other events, so reporting never wakes it.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'

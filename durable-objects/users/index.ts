@@ -1,4 +1,6 @@
-// Stores one shard of a network's user directory. protocol/users/directory.ts has the rules.
+// The service that stores one shard of a network's user directory, which maps the application's
+// user ids to their identities (key pairs) and back. It also tracks logins and revoked tokens.
+// protocol/users/directory.ts has the rules.
 //
 // A user's *entry* names its identity, and lies in the shard of the user id. The *claim* leads back
 // from the identity to the user, and lies in the shard of the peer id. A *grant* describes the
@@ -202,7 +204,10 @@ class DirectoryShard implements DirectoryService {
     return this.#checkGrantNow(grant, object)
   }
 
-  /** This is synchronous, so that no revocation can come between the check and the listing. */
+  /**
+   * Checks a grant, and records that the object has a socket of this user, so that later
+   * revocations reach it. This is synchronous, so that no revocation can come between the two.
+   */
   #checkGrantNow(grant: Grant, object: ObjectAddress): GrantStatus {
     if (isRevoked(grant, this.standing(grant.userId))) {
       return 'revoked'

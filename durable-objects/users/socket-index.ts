@@ -6,7 +6,8 @@
 // Instead, we drop the objects that say they have no socket when the list is full, or at a
 // revocation.
 //
-// Invariant: an object that has a socket with a confirmed grant is on its user's list.
+// Invariant: once we have told an object that a socket's token is valid, that object stays on the
+// user's list for as long as it has the socket.
 
 import type { ObjectAddress, RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -26,7 +27,10 @@ export type HolderBindings = Readonly<Record<string, { getByName(name: string): 
 /** A round of calls to some of a user's objects. */
 interface Survey {
   readonly userId: string
-  /** Objects that have gained a socket meanwhile, which their answers may not include. */
+  /**
+   * The objects that have registered a new socket during the survey. They may have answered before
+   * that socket arrived, so they must stay on the list whatever they said.
+   */
   readonly added: ObjectAddress[]
 }
 

@@ -1,13 +1,15 @@
-// The service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is
-// listed, and for how long.
+// The service that stores a network's blacklist. The objects that peers connect to report offences
+// to it and fetch its list (see index.ts), and administrators ban and unban peers.
+// protocol/admin/blacklist/machine.ts decides who is banned, and for how long.
 //
 // An attacker can trigger any number of bans by generating new keys, so automatic bans are stored
 // at a limited rate. Bans above that rate are enforced from memory, and end when the object
 // hibernates. A timer therefore keeps the object awake for one minute, which is the length of a
 // first ban.
 //
-// A *listing* is one ban with its details. Besides the offenders, we store the finished list that
-// other objects fetch, so that answering them takes one row.
+// A *listing* is one ban with its details. The table `offenders` holds the machine's state. The
+// table `published` holds the complete list of bans in one row, so that a fetch reads only that
+// row.
 
 import { eq } from 'drizzle-orm'
 import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
@@ -39,7 +41,8 @@ export class Blacklist implements BlacklistService {
   /** The peers whose bans exist only in memory. */
   readonly #unstoredBans = new Set<string>()
   /**
-   * All current bans. It is set only while some are unstored, and then overrides the stored list.
+   * While some bans exist only in memory, this list of all bans is served instead of the stored
+   * one. Otherwise it is undefined.
    */
   #listWithUnstoredBans: ListedPeers | undefined
   #loadedMachine: BlacklistMachine | undefined
@@ -161,7 +164,10 @@ export class Blacklist implements BlacklistService {
   }
 }
 
-/** The version is random, because a counter could repeat a value after a restore. */
+/**
+ * Builds the list that other objects fetch. Its version is random, because a counter could repeat a
+ * value after a restore from a backup.
+ */
 function toListedPeers(listings: readonly Listing[]): ListedPeers {
   return {
     version: crypto.randomUUID(),

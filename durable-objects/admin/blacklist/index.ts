@@ -57,8 +57,8 @@ class BlacklistAdmission implements PeerAdmission {
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
-      // The peer may have been banned since the copy was made, so the object checks again as soon
-      // as the copy is no longer fresh.
+      // The peer may have been banned since the copy was made. Marking the object as busy makes
+      // `peerActive` fetch the list at the first message after the copy stops being fresh.
       this.#messagesSinceFetch = MESSAGES_PER_CHECK
       return refusal
     }

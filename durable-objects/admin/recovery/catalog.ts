@@ -34,7 +34,10 @@ export class CatalogEntry implements StorageListener {
   readonly #ctx: DurableObjectState
   readonly #callCatalog: (isDeleted: boolean) => Promise<void>
   #state: 'unlisted' | 'registering' | 'listed'
-  /** How often the object's data was erased. It reveals a deletion during a registration. */
+  /**
+   * Counts how often the object's data was erased. A registration compares the count before and
+   * after its call, to notice that the data was erased in between.
+   */
   #deletions = 0
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {

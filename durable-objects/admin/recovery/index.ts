@@ -1,5 +1,6 @@
-// The part of the backup feature that runs inside each object that stores data. After its storage
-// has been replaced, an object restarts to discard its stale memory.
+// The part of the backup feature that runs inside each object that stores data. The Worker sends it
+// requests to read, restore, rewind or erase the object's storage. After its storage has been
+// replaced, an object restarts to discard its stale memory.
 //
 // A backup is read and written in pages (protocol/admin/recovery/pages.ts). The *catalog* lists the
 // objects that have data. `RESTORE_KEY` holds the id of an object's last restore.
@@ -62,8 +63,9 @@ class Recovery implements ObjectPart {
   readonly #ctx: DurableObjectState
   readonly #entry: CatalogEntry
   /**
-   * Distinguishes this run of the object in page versions, because the count of writes restarts at
-   * zero.
+   * Each page carries a version, which shows whether the object was written to between two pages.
+   * The version is based on a count of writes that restarts at zero with the object, so it also
+   * includes this random id.
    */
   #instanceId: string | undefined
 
@@ -108,7 +110,10 @@ class Recovery implements ObjectPart {
     }
   }
 
-  /** Tells the Worker what state a restart has left, and makes sure that the catalog lists us. */
+  /**
+   * A restart aborts the request that caused it, so the Worker calls this afterwards to learn the
+   * outcome. It also registers the object in the catalog again.
+   */
   async #confirm(): Promise<string | undefined> {
     const { storage } = this.#ctx
     const isListed = await this.#entry.renew()

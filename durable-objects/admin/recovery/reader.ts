@@ -1,5 +1,6 @@
-// Reads the storage of any object in pages: its schema, the rows of all tables, and its key-value
-// entries.
+// Reads the storage of any object for a backup: its schema, the rows of all tables, and its
+// key-value entries. index.ts calls `readPage` for one page at a time, and each page ends with a
+// cursor that says where the next one starts. writer.ts restores these pages.
 
 import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/pages.ts'
 import { fromJson, toJson } from './values.ts'

@@ -1,5 +1,5 @@
-// Converts stored values to JSON and back. Values that JSON cannot represent become an object with
-// one field, whose name is the value's type.
+// Converts stored values to JSON for a backup, and back for a restore. A value that JSON cannot
+// represent becomes an object with one field, whose name is the value's type.
 //
 // For example, `5n` becomes `{ bigint: '5' }`. Plain objects are wrapped too, as `{ Object: … }`,
 // so that they cannot be mistaken for such a value.

@@ -31,8 +31,8 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { sql } = storage
 
   return storage.transactionSync((): Written => {
-    // An object that has data is left alone, unless the request allows replacing it. Both that and
-    // a first page discard whatever an earlier attempt has staged.
+    // An object that has data is skipped, unless the request allows replacing it. When we skip it,
+    // or begin a new restore with page 0, we discard the pages that an earlier attempt has staged.
     const isSkipped = !write.mayReplace && hasData(storage)
     if (write.number === 0 || isSkipped) {
       sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)

@@ -2,7 +2,9 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 //
-// A party is one object of such a class. Its guard is the `PartySockets` that tracks its sockets.
+// A *party* is one object of such a class, and its *guard* is the `PartySockets` that tracks its
+// sockets. `guardParty` patches a class at startup. The first time that a patched method runs on an
+// object, `installGuard` creates that object's guard and wraps its handlers.
 
 import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
 import { getSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -118,7 +120,11 @@ class PartySockets extends CompatSockets<never> {
     return { ...(uri ? getSocketCaller(uri) : {}), grant: undefined, version: COMPAT_VERSION }
   }
 
-  /** Stands in for the attachment while sockets are restored after hibernation. */
+  /**
+   * `Sockets` restores a socket from its attachment after hibernation, but partyserver owns the
+   * real attachments. We return a fresh state instead, or null if the socket was removed. Once all
+   * sockets are restored, an unknown socket is a new one, which `adopt` will track.
+   */
   protected override attachmentOf(socket: WebSocket): unknown {
     return this.isRestored || this.#removed.has(socket) ? null : { activeAtMs: Date.now() }
   }

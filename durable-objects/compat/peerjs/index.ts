@@ -1,10 +1,12 @@
-// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and
-// forwards signals for all other ids to the recipient's shard.
+// One shard of the PeerJS-compatible signaling server. It holds the sockets of the PeerJS ids that
+// hash to it, and forwards signals (offers, answers and ICE candidates) for all other ids to the
+// recipient's shard. reservations.ts keeps a disconnected client's id from being taken.
 //
-// A signal for an offline peer is queued in that peer's shard. Queued signals have no timers,
-// because one client could then keep all shards awake, and Cloudflare bills that time. Instead, the
-// sender's shard turns off the automatic reply to heartbeats while an offer is pending. Each
-// heartbeat then reaches the shard, which checks for expired offers.
+// A signal for an offline peer is queued in that peer's shard. If an offer is not delivered in
+// time, its sender must get an EXPIRE reply. We use no timer for that, because one client could
+// then keep all shards awake, and Cloudflare bills that time. Instead, the sender's shard turns off
+// the automatic reply to heartbeats while an offer is pending. Each heartbeat then reaches the
+// shard, which checks for expired offers.
 
 import {
   createExpirySignal,
@@ -118,7 +120,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
       this.sockets.send(socket, PEERJS_OPEN)
 
-      // The signals that were queued for this id are delivered now.
+      // Deliver the signals that were queued for this id. The callback sends each one, and its
+      // result removes the signal from the queue if it was sent.
       this.#dequeueExpiredOr(
         (signal) => signal.dst === id && this.sockets.send(socket, signal.text),
       )
@@ -194,10 +197,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * Releases or reserves the id of a client that has left. An id that the application chose is
-   * released even after a broken connection, because a reloaded page may claim the same id with a
-   * new token. Such an id is reserved only if the edge closed the socket, because an attacker can
-   * provoke such a close.
+   * Called when a client's socket closes. Its id is normally released, but is briefly reserved for
+   * the same owner in two cases:
+   * - The edge closed the socket, which an attacker could provoke in order to take the id.
+   * - The connection broke and the id is a random one. An id that the application chose is
+   *   released, because a reloaded page may claim the same id with a new token.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketById.delete(id)

@@ -1,9 +1,10 @@
-// One object of a network's WebTorrent tracker. It holds some of the tracker's sockets, and manages
-// the swarms whose info hashes map to this object. It writes nothing to storage, because each swarm
-// membership is saved with its socket. After hibernation, the object rebuilds its swarms by
-// querying all tracker objects.
+// One shard of a network's WebTorrent tracker. A *swarm* is the set of clients that have announced
+// the same info hash. Each shard has two roles: it holds some of the clients' sockets, and it owns
+// the swarms whose info hashes map to it. A request goes from the socket's shard to the swarm's
+// owner (`handle`), and frames for a client go back to the shard with its socket (`deliver`).
 //
-// A swarm is the set of clients that have announced the same info hash. The objects are shards.
+// Nothing is written to storage, because each swarm membership is saved with its socket. After
+// hibernation, a shard rebuilds its swarms by asking all shards for their members (`membersFor`).
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -193,8 +194,9 @@ export class Tracker extends SocketObject<Bindings> {
 
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
 
-    // The calls are deferred until this method has returned, because closing a silent socket
-    // triggers another request.
+    // `membersFor` may close one of our own silent sockets, which sends a `leave` request that can
+    // re-enter this method. `await undefined` defers the calls until `#rebuilding` is set, so that
+    // such a request waits for the rebuild.
     const calls = Array.from({ length: this.#shardCount }, async (_, index) => {
       await undefined
       return this.#shards.call(index, (shard) => shard.membersFor(this.#shards.index))

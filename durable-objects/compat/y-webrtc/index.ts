@@ -1,5 +1,7 @@
-// The y-webrtc topics of one network. Subscriptions are saved only with their sockets, so they
-// survive hibernation, and a crash leaves no stale subscriber.
+// The Durable Object that acts as a network's signaling server for y-webrtc clients. Clients
+// subscribe to topics, and whatever is published to a topic goes to all of its subscribers.
+// Subscriptions are saved only with their sockets, so they survive hibernation, and a crash leaves
+// no stale subscriber. The constructor rebuilds the index by topic from them.
 
 import {
   areTopicsWithinLimits,

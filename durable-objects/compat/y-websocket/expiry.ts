@@ -1,5 +1,6 @@
-// Decides when an idle document on an open edge is deleted. Such an edge needs no token, so the
-// documents of anonymous users would otherwise accumulate.
+// Decides when an idle Yjs document is deleted. Documents expire only on an edge without access
+// control, where those of anonymous users would otherwise accumulate. index.ts calls `start` when a
+// client uses such a document, and `hasExpired` when the object's alarm fires.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'

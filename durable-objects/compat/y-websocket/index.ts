@@ -1,6 +1,10 @@
-// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. The
+// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. Incoming
+// updates are buffered briefly, then stored by stored-y-doc.ts, and only then broadcast. The
 // platform holds back outgoing frames until earlier writes are durable, so a crash loses no update
 // that a client has received.
+//
+// The object also relays *awareness*, the short-lived state of each client, such as its cursor. On
+// an *open* edge, which has no access control, expiry.ts decides when an idle document is deleted.
 
 import {
   type AwarenessClock,
@@ -259,7 +263,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
 
     // A reconnecting client reuses its old awareness clock, so the others would ignore its updates.
-    // When we tell the client that its state was removed, it increments the clock.
+    // We therefore answer its first update by telling it that its state was removed, which makes it
+    // increment the clock and send the state again.
     if (isFirst && changed.length === 1) {
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
     }

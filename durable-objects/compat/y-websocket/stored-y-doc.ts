@@ -1,6 +1,9 @@
-// A Yjs document that charges each change to the storage budget and stores it before returning it.
-// The document is loaded on first use, so awareness traffic can wake an object without causing
-// database reads. An update's "weight" is the memory that it will take once it is applied.
+// The Yjs document behind the y-websocket object in index.ts. `apply` merges updates into it,
+// charges the resulting change to the storage budget, and stores that change in update-log.ts
+// before returning it. The document is loaded on first use, so cursor traffic can wake an object
+// without causing database reads.
+//
+// An update's *weight* is the memory that it will take once it is applied (see weight.ts).
 
 import {
   applyUpdate,
@@ -90,7 +93,8 @@ export class StoredYDoc {
 
     let { doc, log, weight } = this.#load()
 
-    // Yjs has no rollback. After any failure below, the next call loads the stored document.
+    // Yjs cannot roll back an update. We therefore clear `#loaded` now and set it again only on
+    // success, so that after any failure below, the next call reloads the stored document.
     this.#loaded = undefined
 
     const applied = unlessThrown(() => integrate(doc, updates))

@@ -1,4 +1,6 @@
-// Stores a document's updates in SQLite. Nothing is written until the first update arrives.
+// Stores a Yjs document in SQLite as a list of updates. stored-y-doc.ts appends each change, and
+// now and then replaces the whole list with one *snapshot*, an update that holds the entire
+// document. Nothing is written until the first update arrives.
 
 import { eq } from 'drizzle-orm'
 import { mergeUpdates } from 'yjs'

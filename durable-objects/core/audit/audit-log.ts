@@ -1,5 +1,6 @@
-// The service that stores the audit log of the deployment. It is excluded from backups, so that a
-// restore cannot overwrite it.
+// The service that stores the audit log, which records the requests of the deployment's
+// administrators. The Worker calls `record` before it runs a request, and `complete` afterwards.
+// The log is excluded from backups, so that a restore cannot overwrite it.
 
 import { desc, eq, lt } from 'drizzle-orm'
 import {
