@@ -47,7 +47,10 @@ export function parseEdgeError(body: unknown): EdgeError {
   }
 }
 
-/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
+/**
+ * The error for a response that does not come from a Waypost edge. It counts as temporary, because
+ * a captive portal or a faulty deploy can cause it.
+ */
 export function foreignAnswerError(url: EdgeUrl): WaypostError {
   return new WaypostError('edge-unreachable', `the server at ${url.href} is not a Waypost edge`, {
     hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
