@@ -23,6 +23,7 @@ import {
 } from '../../protocol/dht/records/provider-list.ts'
 import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types.ts'
+import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/admission-context.ts'
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
@@ -264,7 +265,7 @@ async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> 
   const isSigned = value === undefined
   const headers = {
     'X-Expires-At': `${answer.expiresAtMs}`,
-    'Cache-Control': isSigned ? 'no-cache' : immutableUntil(answer.expiresAtMs),
+    'Cache-Control': isSigned ? 'no-cache' : immutableUntil(c, answer.expiresAtMs),
     ETag: await computeEtag(key, isSigned ? answer.bytes : undefined),
   }
 
@@ -280,9 +281,9 @@ async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> 
 }
 
 /** A value is stored under its own digest, so it never changes. */
-function immutableUntil(expiresAtMs: number): string {
+function immutableUntil(c: EdgeContext, expiresAtMs: number): string {
   const secondsLeft = Math.max(0, Math.floor((expiresAtMs - Date.now()) / 1_000))
-  return `public, max-age=${secondsLeft}, immutable`
+  return `${cacheScope(c)}, max-age=${secondsLeft}, immutable`
 }
 
 /** Returns the ETag, which is the key for a value and the digest for a signed record. */

@@ -1,5 +1,6 @@
 // In-memory storage for a client with an ephemeral identity.
 
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { Storage } from './storage.ts'
 
 export function memoryStorage(): Storage {
@@ -38,12 +39,19 @@ export function memoryStorage(): Storage {
         }
       }
     },
-    lock: async (name) => {
+    lock: async (name, { signal } = {}) => {
       // Callers form a chain, in which each one waits for its predecessor to release the lock.
-      const earlier = locks.get(name)
+      const earlier = locks.get(name) ?? Promise.resolve()
       const { promise, resolve } = Promise.withResolvers<void>()
       locks.set(name, promise)
-      await earlier
+
+      try {
+        await (signal === undefined ? earlier : orAborted(earlier, signal))
+      } catch (reason) {
+        // A caller that gives up stays in the chain, and passes the lock on when its turn comes.
+        resolve(earlier)
+        throw reason
+      }
 
       return resolve
     },

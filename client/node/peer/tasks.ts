@@ -36,6 +36,11 @@ interface SupervisedTask {
 
 export class Tasks {
   readonly #entries = new Map<string, SupervisedTask>()
+  /**
+   * The titles of the tasks that are starting. A replacement waits for such an attempt to end,
+   * because stopping the old run would delete content that the two share.
+   */
+  readonly #starting = new Set<string>()
   readonly #log: (line: string) => void
   readonly #closed: AbortSignal
 
@@ -90,8 +95,8 @@ export class Tasks {
   }
 
   #startDueTasks(): void {
-    for (const entry of this.#entries.values()) {
-      const isDue = nowMs() >= entry.dueAtMs
+    for (const [title, entry] of this.#entries) {
+      const isDue = nowMs() >= entry.dueAtMs && !this.#starting.has(title)
       if (isDue && (entry.running === undefined || entry.running.isOver())) {
         void this.#start(entry)
       }
@@ -100,15 +105,13 @@ export class Tasks {
 
   async #start(entry: SupervisedTask): Promise<void> {
     const title = taskTitle(entry.task)
-
-    // No check may start the task again while this attempt is running.
-    entry.dueAtMs = Number.POSITIVE_INFINITY
+    this.#starting.add(title)
 
     try {
       const running = await entry.task.start()
 
-      // The task may have been removed while it was starting.
-      if (!this.#entries.has(title)) {
+      // The task may have been removed or replaced while it was starting.
+      if (this.#entries.get(title) !== entry) {
         await running.stop()
         return
       }
@@ -132,6 +135,8 @@ export class Tasks {
 
       entry.problem = message
       entry.failures++
+    } finally {
+      this.#starting.delete(title)
     }
 
     entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_MS, RETRY_MAX_MS)

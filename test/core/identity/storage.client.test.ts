@@ -28,6 +28,23 @@ describe('storage in memory', () => {
   }
 
   it.each(Object.entries(STORAGE_CHECKS))('%s', (_, check) => check(host))
+
+  it('cancels a wait for a lock, and keeps later callers waiting for the holder', async () => {
+    const storage = memoryStorage()
+    const unlock = await storage.lock('a')
+    const waiting = new AbortController()
+    const events: string[] = []
+    storage.lock('a', { signal: waiting.signal }).catch((reason) => events.push(reason))
+    storage.lock('a').then(() => events.push('granted'))
+
+    waiting.abort('cancelled')
+    await new Promise(setImmediate)
+    expect(events).toEqual(['cancelled'])
+
+    unlock()
+    await new Promise(setImmediate)
+    expect(events).toEqual(['cancelled', 'granted'])
+  })
 })
 
 const open = (name = 'alice') => openPersistentIdentity({ name, directory })

@@ -43,6 +43,11 @@ export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
   return c.get('authorize') === undefined ? 'open' : 'hook'
 }
 
+/** On a closed edge, a shared cache must not serve one user's response to other callers. */
+export function cacheScope(c: EdgeContext): 'public' | 'private' {
+  return accessMode(c) === 'open' ? 'public' : 'private'
+}
+
 function needsToken(c: EdgeContext): boolean {
   const { TOKEN_SECRET, TOKEN_JWKS_URL } = c.get('settings')
   return TOKEN_SECRET !== '' || TOKEN_JWKS_URL !== ''

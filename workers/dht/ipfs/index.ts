@@ -16,6 +16,7 @@ import {
 } from '../../../protocol/dht/limits.ts'
 import { encodeIpns, readIpns } from '../../../protocol/dht/records/record.ts'
 import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
+import { cacheScope } from '../../core/access/authorization.ts'
 import { hash } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
@@ -234,7 +235,10 @@ async function getIpns(c: EdgeContext): Promise<Response> {
 
   const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
   const seconds = Math.max(0, Math.min(IPNS_CACHE_SECONDS_MAX, secondsLeft))
-  const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}` }
+  const headers = {
+    'Content-Type': IPNS_TYPE,
+    'Cache-Control': `${cacheScope(c)}, max-age=${seconds}`,
+  }
   c.header('Vary', 'Accept', { append: true })
 
   return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)

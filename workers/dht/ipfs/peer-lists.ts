@@ -4,6 +4,7 @@
 import { base58btc } from 'multiformats/bases/base58'
 import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
+import { cacheScope } from '../../core/access/authorization.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 
@@ -94,7 +95,7 @@ export function answerPeers(
   const entries = peers.flatMap((peer) => applyFilters(peer, filters) ?? [])
   const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
   const headers = {
-    'Cache-Control': `public, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
+    'Cache-Control': `${cacheScope(c)}, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
   }
 
   // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
