@@ -1,8 +1,10 @@
-// The budget of attachments, which is separate from that of everything else, so that photos can
-// never block text.
+// Decides whether the edge can afford an upload. The functions here are pure, and
+// durable-objects/attachments/attachment-budget.ts stores the totals that they return. Attachments
+// have a budget of their own, so that uploading photos can never block text messages.
 //
-// The core's ledger assumes that data expires. A document's attachments stay for as long as the
-// document does, so this ledger counts stored bytes until they have really been deleted.
+// The edge's general budget assumes that data expires. A document's attachments stay for as long as
+// the document does, so this ledger counts stored bytes until they have really been deleted. A cost
+// is an `Amount`: the database rows that are written, and the bytes that are stored.
 //
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
@@ -19,7 +21,7 @@ export const ATTACHMENT_BUDGET_SCALE = /* @__PURE__ */ integer(
   { default: 1, min: 0, max: 1_000_000 },
 )
 
-/** What one address, or one user of a closed edge, may upload in a day. */
+/** What one address, or one user of an edge with logins, may upload in a day. */
 export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
 /** What all clients together may upload in a day. */
 export const DEPLOYMENT_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
@@ -87,8 +89,10 @@ export function uploadCost(size: number, index = 0): Amount {
 }
 
 /**
- * Charges only what has arrived, so that announcing a large file takes nothing from others. The
- * rest of the file must fit as well, so that a hopeless upload fails with its first chunk.
+ * Charges one chunk of an upload, and returns the new totals or a refusal. Only the chunk that has
+ * arrived is charged, so merely announcing a large file takes nothing from others. The rest of the
+ * file must fit the budgets too, so that an upload that could never finish fails with its first
+ * chunk. `scale` multiplies every limit.
  */
 export function charge(before: UploadTotals, upload: Upload, scale: number): Charge {
   const { payer, cost, remaining, nowMs } = upload
@@ -143,7 +147,8 @@ function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale:
     return 'the storage for the attachments of this address or user is full'
   }
 
-  // Only a light user may take the last part of the storage, and below, of the daily budget.
+  // A payer who stays within `LIGHT_USE` of its own allowance may use all of the shared storage,
+  // and others only `SHARE_FOR_ALL` of it. The same rule applies to the daily budget below.
   const storageShare = payerBytes <= LIGHT_USE * payerBytesMax ? 1 : SHARE_FOR_ALL
   if (totals.storedBytes + cost.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
     return "the edge's storage for attachments is full"

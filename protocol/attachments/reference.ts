@@ -1,5 +1,6 @@
-// Validates the reference to an attachment. References come from other users, so every field is
-// hostile: the ids become parts of a URL, and the name and the type end up in the page.
+// Validates a *reference*: the JSON value with which users share an attachment. It holds the file's
+// location, key and hash. References come from other users, so no field can be trusted: the ids
+// become parts of a URL, and the name and the type end up in the page.
 
 import { fromBase64url } from '../core/base/encoding.ts'
 import { jsonFields } from '../core/base/json.ts'

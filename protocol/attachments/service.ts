@@ -1,5 +1,6 @@
-// The interfaces of the two services behind attachments. Both run in `ServiceObject`, so the
-// feature needs no Durable Object class of its own.
+// The interfaces of the edge's two services for attachments: one stores the chunks of a file, and
+// the other charges them to the upload budget. Both run in `ServiceObject`, the Durable Object
+// class that features share, so attachments need no class of their own.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'

@@ -130,6 +130,8 @@ class DatagramReceiver {
       this.#firstNumber = Math.min(this.#firstNumber, number)
     }
 
+    // A datagram that is older than the first original we saw may have been delivered before error
+    // correction was turned on. We have no record of those, so we treat it as a duplicate.
     const mayBeDelivered = number < this.#firstNumber
     const isDuplicate = number <= (this.#seen[number % WINDOW] as number)
     const isNew = !mayBeDelivered && !isDuplicate
@@ -144,8 +146,10 @@ class DatagramReceiver {
   }
 
   /**
-   * Returns a report after each sample, unless we have needed no copies twice in a row. The sender
-   * may have turned error correction on since our last report.
+   * Counts an original datagram towards the loss measurement. When a sample is complete, returns a
+   * report with the number of copies that we want. An unchanged number is reported again, because
+   * the sender may have turned error correction on since our last report. Only a repeated zero is
+   * left out.
    */
   #measure(number: number): Uint8Array | undefined {
     this.#sample ??= { after: number - 1, received: 0 }

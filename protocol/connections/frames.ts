@@ -2,7 +2,8 @@
 // their layout.
 //
 // A *circuit* connects two peers through a third one, the relay peer. An *overlay* is a mesh in
-// which each peer is linked to a few neighbours.
+// which each peer is linked to a few neighbours. An *endpoint* is one connection of a peer, such as
+// one of its tabs.
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
@@ -40,8 +41,10 @@ const peer = t.mapped(
   parseEndpointKey,
 )
 /**
- * The bytes are an encrypted record of the link, or a signed request for a circuit. `closed` means
- * that the relay peer cannot reach the other end, or that the other end has no such circuit.
+ * The fields of a frame that travels through a relay peer. `as` says what `bytes` contains: an
+ * encrypted packet of the link between the two ends (`record`), or a signed request for a circuit.
+ * `closed` means that the relay peer cannot reach the other end, or that the other end has no such
+ * circuit.
  */
 const circuit = {
   as: t.oneOf('record', 'roomRequest', 'overlayRequest', 'closed'),
@@ -71,8 +74,9 @@ const axis = t.mapped(
 /** A position from which round trips are estimated (topology/coordinates.ts). */
 const coordinate = t.record({ x: axis, y: axis, z: axis, height: t.checked(axis, (ms) => ms >= 0) })
 /**
- * What a peer publishes in its group's roster while latency clusters are enabled
- * (topology/clusters.ts).
+ * A peer's position and load, from which peers that are close to each other form clusters
+ * (topology/clusters.ts). The peer publishes it in the member list of the room in which the
+ * overlay's peers meet.
  */
 export const placementCodec = t.record({
   coordinate,

@@ -6,9 +6,12 @@
 // key chooses among the offers, and requests a circuit through that relay. The circuit is just
 // another path of their existing link, which encrypts, acknowledges and resends as usual. Both ends
 // probe each other over the link, so only the peer itself can prove that a circuit works. The host
-// calls `tick` every second, and opens and closes paths to match `circuits`.
+// (client/connections/circuits.ts) calls `tick` every second, and opens and closes paths to match
+// `circuits`.
 //
-// An overlay chooses its relay peers itself, but its requests are also numbered and limited here.
+// Overlays (meshes in which each peer is linked to a few neighbours) use circuits too, to reach a
+// peer that a neighbour has *introduced*. They choose the relay peer themselves, and use this table
+// only to number their requests and to limit incoming ones.
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
@@ -46,9 +49,12 @@ const AVOID_MS = 60_000
 const REPUTATION_GAIN = 0.02
 /** Maximum number of peers whose reputation, failures or request numbers are remembered. */
 const PEERS_MAX = 1_000
-/** The signature checks that a relay can cause for one member, which repeats once per tick. */
+/**
+ * Each request for a circuit costs us a signature check. This limits the requests that one relay
+ * may pass on for one room member. An honest member repeats its request once per tick.
+ */
 const MEMBER_REQUESTS = { perSecond: 1, burst: 2 }
-/** The signature checks that a relay can cause for all the peers that it introduces. */
+/** The same limit for all the overlay peers that one relay introduces, taken together. */
 const INTRODUCED_REQUESTS = { perSecond: 2, burst: 8 }
 
 /** What the host knows about a member of the application's rooms. */
@@ -68,8 +74,8 @@ export interface CircuitRoute {
    */
   readonly number: number
   /**
-   * True if the link could not get something through. A relay could pass the small probes and drop
-   * everything else.
+   * True if a message could not be delivered over the circuit. Probes alone would not show this,
+   * because a relay could pass the small probes and drop everything else.
    */
   isStalled?: boolean
   /** When the unanswered probe was sent, if there is one. */
@@ -280,8 +286,9 @@ export class RelayTable {
     )
     const failures = this.#recentFailures(peer, nowMs)
 
-    // After a failure, claims no longer count. Otherwise every relay that lies would be tried
-    // before the first honest one.
+    // Relays report their own latency and load, so a dishonest one can always look best. After a
+    // failure we therefore choose at random. Otherwise every relay that lies would be tried before
+    // the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
     const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
       const secondHop = routes.find((route) => route.peer === peer)

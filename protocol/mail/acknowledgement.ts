@@ -3,7 +3,8 @@
 // Each acknowledgement describes a whole stream (the numbered messages from one sender at one
 // priority), so a later one makes up for any that were lost. What became of a message is its
 // *fate*. Consecutive messages with the same fate form a *run*, which keeps an acknowledgement
-// small: ten thousand messages that have all been read take nine bytes.
+// small: ten thousand messages that have all been read take nine bytes. The inbox stores these runs
+// for each stream, and updates them with the functions here.
 
 import * as t from '../core/base/codec.ts'
 
@@ -56,7 +57,10 @@ export function withFate(runs: readonly Run[], number: number, fate: Fate): read
   ])
 }
 
-/** Forgets the fates of the messages before `oldest`, in which the sender has lost interest. */
+/**
+ * Marks all messages before `oldest` as skipped, which merges them into one run. `oldest` is the
+ * first message for which the sender still wants an acknowledgement.
+ */
 export function forgetBefore(runs: readonly Run[], oldest: number): readonly Run[] {
   const remaining = runs.filter((run) => run.through >= oldest)
   return compact([{ through: oldest - 1, fate: 'skipped' }, ...remaining])

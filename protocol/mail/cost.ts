@@ -31,9 +31,10 @@ export const NEW_DEVICE_COST = ownerCost(6)
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * Returns the cost of publishing prekeys: storing the new publication, deleting the old one,
- * clearing the record of who has taken prekeys, and recording what was paid. A mailbox retains two
- * publications, so its owner never pays for the bytes of more than two.
+ * Returns the cost of publishing prekeys (the public keys to which senders encrypt a first
+ * message): storing the new publication, deleting the old one, clearing the record of who has taken
+ * prekeys, and recording what was paid. A mailbox retains two publications, so its owner never pays
+ * for the bytes of more than two. `paidBytes` is what it has paid for so far.
  */
 export function publicationCost(bytes: number, paidBytes: number): Cost {
   const unpaidBytes = Math.max(0, 2 * bytes - paidBytes)

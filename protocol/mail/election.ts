@@ -1,4 +1,6 @@
-// Elects the tab that leads a device's mail. The leader is whoever holds a lock.
+// The tabs of one device share its stored keys and messages, so only one of them, the *leader*, may
+// send and receive mail. This state machine elects it. The leader is the tab that holds a lock, and
+// the other tabs are *followers*.
 //
 // A lock alone is not enough in a browser, where a tab can be suspended at any moment and resume
 // much later with stale keys in memory. So there are three mechanisms:

@@ -1,5 +1,5 @@
-// The content of an envelope, and the frames in which a link carries the same content. README.md
-// shows the layouts.
+// Defines what an envelope contains once it is decrypted, and the frames that carry the same
+// content when a link lets mail bypass the mailbox. README.md shows the layouts.
 //
 // A *link* is a live connection between two tabs. A *stream* is the numbered messages from one
 // sender to one recipient at one priority.
@@ -54,7 +54,7 @@ const CONTENT = t.record({
   accessKey: maybe(t.bytes(ACCESS_KEY_BYTES)),
   /** Shows that the sending device also knows another session (see `deviceProof`). */
   proof: maybe(t.bytes(32)),
-  /** Missing if the envelope only serves to turn the ratchet. */
+  /** Missing if the envelope is an empty reply, which only gives the session new keys. */
   part: t.optional(PART),
 })
 export type Content = t.Infer<typeof CONTENT>
@@ -63,9 +63,15 @@ const LINK_FRAME = t.union({
   /** Names the endpoint's device. A client without a persistent identity has none. */
   hello: { wantsReply: t.flag, device: t.optional(peerIdCodec) },
   content: CONTENT,
-  /** On a link, an acknowledgement is not encrypted again, but names its key. */
+  /**
+   * A mailed acknowledgement is authenticated by being encrypted with `ackKey`. A link is already
+   * encrypted, so here the key is simply included.
+   */
   acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
-  /** The sender has stored this acknowledgement, so it does not have to be mailed. */
+  /**
+   * Tells the receiver of a stream that its acknowledgement has been stored, so that it does not
+   * have to mail it as well.
+   */
   settled: { stream: streamIdCodec, revision: t.u48 },
   /** A listener has handled a message that was not mail, such as one to a single tab. */
   handled: { id: messageIdCodec },

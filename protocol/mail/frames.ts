@@ -1,5 +1,6 @@
-// The frames of a mailbox socket, and the body of a put request. mailbox/README.md shows their
-// bytes.
+// The wire format between clients and mailboxes: the frames on the WebSocket over which an owner
+// reads its mailbox, and the body of a *put*, the HTTP request with which a sender stores envelopes
+// (encrypted messages). mailbox/README.md shows the bytes.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
 import * as t from '../core/base/codec.ts'
@@ -156,9 +157,9 @@ export const joinPutBatch = (requests: readonly Uint8Array[]) => t.encode(PUT_BA
  */
 export const trySplitPutBatch = (bytes: Uint8Array) => t.tryDecode(PUT_BATCH, bytes)
 
-// The upgrade request that opens a mailbox socket. The owner sends its hello and its pass as
-// subprotocols. The Worker checks that the pass belongs to the owner, and forwards the hello to the
-// object in a header that clients cannot set.
+// The upgrade request that opens a mailbox socket. The owner sends its hello and its *pass* (the
+// token with which the edge has admitted it) as subprotocols. The Worker checks that the pass
+// belongs to the owner, and forwards the hello to the object in a header that clients cannot set.
 
 /** Prefix of the subprotocol that carries the owner's `hello`. */
 const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'

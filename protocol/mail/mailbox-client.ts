@@ -1,10 +1,11 @@
 // The owner's side of the mailbox socket protocol. The host provides a socket that reconnects by
 // itself.
 //
-// The client never sends a cursor, so on every new connection the mailbox resends all stored
-// envelopes. This also recovers from lost acknowledgements, which the client cannot detect because
-// they get no reply. If an acknowledged envelope arrives again, the client acknowledges it again
-// and does not deliver it twice.
+// The mailbox pushes *envelopes* (encrypted messages) up to a flow control *window*, and deletes
+// each one when it is acknowledged. The client never sends a *cursor* (a position to resume from),
+// so on every new connection the mailbox resends all stored envelopes. This also recovers from lost
+// acknowledgements, which the client cannot detect because they get no reply. If an acknowledged
+// envelope arrives again, the client acknowledges it again and does not deliver it twice.
 //
 // An envelope is *held* from when it is passed to the host until the host acknowledges it.
 //
@@ -179,7 +180,8 @@ export class MailboxClient {
   /** Handles one frame, and adds an envelope that the host has not seen yet to `fresh`. */
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
     if (frame.kind === 'refusal') {
-      // A fatal refusal is repeated in the close code that follows.
+      // We can ignore this frame. If the refusal is fatal, the mailbox also closes the socket, and
+      // the close code gives the same reason.
       return
     }
 

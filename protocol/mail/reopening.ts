@@ -1,4 +1,4 @@
-// Decides when a mailbox that an edge has refused is opened again.
+// Decides when the client opens its mailbox's socket again after the edge has refused it.
 //
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so the client then keeps trying with new sockets, at a slower pace.
@@ -12,7 +12,11 @@ import type { SocketEnd } from '../core/reconnecting-socket/types.ts'
 export const REOPEN_BASE_MS = 2_000
 export const REOPEN_MAX_MS = 15 * MINUTE_MS
 
-/** Minimum time before we ask `token()` or the edge again whether a refusal still stands. */
+/**
+ * When the edge refuses a user, the client caches the refusal, and further attempts fail without a
+ * request. This is the minimum time before we clear that cache, so that the application's `token()`
+ * and the edge are asked again.
+ */
 export const REFUSAL_STANDS_MS = MINUTE_MS
 
 /** After these refusals the client closes, so there is nothing to retry. */

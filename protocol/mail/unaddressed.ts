@@ -1,5 +1,6 @@
-// The part of the outbox for messages to users whose key this device could not look up yet. They
-// wait by user id, and move on, in order, once the directory answers.
+// Holds the messages that the application has sent to a user id whose public key this device has
+// not been able to look up yet, for example because it is offline. Once the edge's user directory
+// answers, they move to the outbox in the order in which they were sent.
 //
 // There is at most one lookup for each user at a time. All waiting users are looked up again after
 // a delay, which grows for as long as any message waits.

@@ -1,5 +1,6 @@
-// Holds the newest announcement of each peer that peer exchange has found. The peer that supplied
-// an entry is called its "referrer".
+// Holds the newest *announcement* (a signed record in which a peer describes itself) of each peer
+// that peer exchange (machine.ts) has found. The peer that supplied an entry is called its
+// "referrer".
 //
 // An entry counts against the quota of the referrer that supplied it first, so a referrer that
 // supplies a thousand peers displaces only its own entries.

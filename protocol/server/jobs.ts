@@ -1,8 +1,9 @@
-// The jobs that the backend's Durable Object does with its client. Both a job and its outcome are
-// encoded as CBOR, so the Worker passes them on without looking inside.
+// Defines the *jobs* that an application's server can ask the edge to do, such as editing a
+// document or sending a message. The Worker passes each job to the backend's Durable Object. Both a
+// job and its outcome are encoded as CBOR, so the Worker need not look inside them.
 //
-// The *backend* is the member that acts for the application's server. It is the admin of every
-// room's document, and hands out that document's keys.
+// The *backend* is a client that runs in that Durable Object, and acts for the application's
+// server. It is the admin of every room's document, and hands out that document's keys.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'
@@ -32,8 +33,10 @@ export interface Jobs {
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
   /**
-   * Returns the key of a room's document. Unless `isPaid` is true, it may instead name what the
-   * user's storage budget must be charged for first: creating the document, or a rotation.
+   * Returns the key of a room's document. If this request would create the document, or follows a
+   * key rotation that the user has caused, the user's storage budget must be charged first. The
+   * result then says what is `due`, and the Worker repeats the job with `isPaid` once it has
+   * charged the user.
    */
   grantRoomKey(input: RoomKeyGrant): RoomKey | { readonly due: 'room' | 'rotation' }
   /** Rotates the keys that the user has been given. Repeat it until it is done. */
@@ -69,7 +72,10 @@ interface Message {
   readonly options: { readonly ttlMs?: number; readonly priority?: Priority }
 }
 
-/** Adding a user takes about five calls to other objects, of which a request may make 1,000. */
+/**
+ * Maximum number of users in one job. Adding a user takes about five calls to other Durable
+ * Objects, and Cloudflare allows 1,000 such calls per request.
+ */
 export const USERS_PER_JOB_MAX = 100
 
 export type JobName = keyof Jobs
@@ -128,7 +134,8 @@ export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
 }
 
 function encodeOutcome(outcome: Outcome): Uint8Array<ArrayBuffer> {
-  // A call would send a view together with the whole buffer behind it.
+  // We copy the bytes, because returning a view from a Durable Object would send the whole buffer
+  // behind it.
   return encodeCbor([outcome], 'the outcome of a job').slice()
 }
 

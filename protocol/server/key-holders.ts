@@ -1,10 +1,13 @@
-// Decides when the key of a room's document must be rotated because of one user.
+// When a user loses access to a room, the key of the room's document must be replaced (*rotated*),
+// so that the user's copy stops working. The pure functions here decide when that happens, from a
+// record (`KeyHolder`) of the key that the server last gave that user.
 //
-// The server records which key each user was last given. A rotation costs every other user of the
-// room a request, and adds about 7 kB to the roster for good, so a user must not be able to cause
-// many. Each user has a token bucket for that in each room. A revocation never waits for it, and
-// a user who has emptied it waits for the next key instead. Across rooms, the limit is the user's
-// daily budget, which pays for the rotation when the user asks for the next key.
+// A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
+// document's member list, so one user must not be able to cause many. Each user therefore has a
+// token bucket of rotations in each room. A rotation after a revocation happens at once even if the
+// bucket is empty, and a user who has overdrawn it must wait for the next key instead. Across
+// rooms, the limit is the user's daily storage budget, which is charged for the rotation when the
+// user asks for the next key.
 //
 // A *generation* names the keys between two rotations. A *narrowing* is a new token that allows
 // less than the user's key does. The bucket is stored as the time at which it is full again.
@@ -29,8 +32,9 @@ export interface KeyHolder extends RoomKeyName {
   /** When the user's token bucket is full again. */
   readonly paidUntilMs: number
   /**
-   * True from the end of all the user's logins until the bucket is full again. A thief may have
-   * emptied the bucket, so its owner gets a second burst, which leaves the long-term rate as it is.
+   * True from when all the user's logins were ended until the bucket is full again. A thief may
+   * have emptied the bucket, so the real user is allowed a second burst during this time. The
+   * long-term rate stays the same.
    */
   readonly isRecovering: boolean
 }
@@ -103,7 +107,9 @@ export function afterChange(
     return { holder }
   }
 
-  // An honest client has no key to misuse in these two cases, but we have only its word for that.
+  // In these two cases an honest client no longer has a key that it could misuse, but we cannot
+  // verify that. So we schedule a rotation as a precaution, unless this user has already caused
+  // one.
   if (change === 'signed-out' || change === 'also-reads') {
     if (holder.caused !== undefined) {
       return { holder }
@@ -119,7 +125,8 @@ export function afterChange(
     return isRevocation ? { holder, rotateAtMs: nowMs } : { holder }
   }
 
-  // The rotation takes one token from the user's bucket. Only a revocation need not wait for it.
+  // The rotation takes one token from the user's bucket. After a revocation it happens at once.
+  // After a narrowing it waits until the bucket, with a burst of `NARROWINGS_BURST`, allows it.
   const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
   const affordableAtMs = paidUntilMs - NARROWINGS_BURST * ROTATION_INTERVAL_MS
   return {

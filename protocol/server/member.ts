@@ -1,7 +1,9 @@
 // The interface between the backend's Durable Object and the client that runs in it. The two are
 // compiled with different global types, so they know each other only through this file.
 //
-// The *backend* is the member of a network that acts for the application's server.
+// The *backend* is a client that acts for the application's server. The Durable Object gives it
+// storage and an alarm (`MemberHost`), and passes it the server's requests, which are called jobs
+// (`HostedMember`).
 
 /** What the Durable Object provides. */
 export interface MemberHost {

@@ -1,7 +1,8 @@
-// Decides when the backend's object has to wake up, although nobody calls it.
+// Decides when the backend's Durable Object must be woken by an alarm.
 //
-// The *backend* sends mail for the application's server. It opens its client only while it has
-// work, so an alarm must reopen the client for as long as messages wait in its outbox.
+// The *backend* is a client that sends mail for the application's server. Its Durable Object keeps
+// that client open only while it has work. As long as messages wait in the outbox, an alarm must
+// therefore reopen the client from time to time, so that it can retry them.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 
@@ -44,8 +45,9 @@ export function scheduleWhileOpen(schedule: MailSchedule, nowMs: number): MailSc
 }
 
 /**
- * Receipts are collected daily. That also repeats mail for a device that has lost it, and erases
- * what has expired.
+ * Returns the schedule after the client has closed. Unsent mail is retried with backoff. If only
+ * receipts are missing, we open the client once a day to collect them, which also resends mail to a
+ * device that has lost it, and erases what has expired.
  */
 export function scheduleAfterClosing(
   { attempts }: MailSchedule,

@@ -1,4 +1,6 @@
-// A topic-wide rate limit that throttles the busiest senders first.
+// A topic-wide rate limit that throttles the busiest senders first. The topic's Durable Objects
+// apply it to published messages, and each subscriber to the messages that it gets from other
+// subscribers.
 //
 // All senders share one token bucket. When the bucket is empty, quiet senders may overdraw it by
 // one extra burst, while busy senders must wait until the debt is repaid. A sender counts as quiet

@@ -48,7 +48,7 @@ const FRAME = t.union(
   {
     message: { message: MESSAGE },
     /**
-     * A message that subscribers may not receive from the relay. Each neighbour should therefore
+     * A message that subscribers might not receive from the relay. Each neighbour should therefore
      * forward it.
      */
     unrelayed: { message: MESSAGE },
@@ -56,7 +56,8 @@ const FRAME = t.union(
     publisherKey: { publisherKey: parsedFromCopy(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
     /**
-     * Announces messages to a neighbour. From the relay, it acknowledges a message that we resent.
+     * Announces to a neighbour that we have these messages. The relay uses the same frame to
+     * acknowledge a resent message that it already had.
      */
     have: { ids },
     /** Requests messages that a neighbour has announced. */
@@ -69,8 +70,9 @@ const FRAME = t.union(
     /** Answers `hello`, and is sent again whenever the mode changes. */
     bodies: mode,
     /**
-     * `edgeKey` is the public key with which a closed edge endorses publishers, and `pass` is a
-     * newly issued pass. Either may be empty.
+     * The relay's first frame on a socket, which states the edge's time. `edgeKey` is the public
+     * key with which an edge that requires tokens endorses publishers, and `pass` is a newly issued
+     * admission pass. Either may be empty.
      */
     welcome: {
       nowMs: t.u64,

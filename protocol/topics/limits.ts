@@ -1,4 +1,5 @@
-// Limits that the relay and the subscribers of a topic share.
+// Limits that a topic's subscribers share with its *relay*, the Durable Objects that distribute its
+// messages. A *publisher key* is the short-lived record with which a peer's messages are verified.
 
 import type { Rate } from '../core/base/token-bucket.ts'
 
@@ -10,8 +11,8 @@ export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
 /**
- * Lifetime of a publisher key. On a closed edge, a user who has lost access can publish through
- * other subscribers for this long.
+ * Lifetime of a publisher key. On an edge that requires tokens, a user who has lost access can
+ * publish through other subscribers for this long.
  */
 export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
 /**
@@ -19,7 +20,10 @@ export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
  * evicted key is requested again when needed.
  */
 export const PUBLISHER_KEYS_MAX = 1_000
-/** The relay refuses messages older than this, so publishers then date them again. */
+/**
+ * The relay refuses messages older than this, so their publishers then sign them again with a new
+ * timestamp.
+ */
 export const RELAYED_AGE_MAX_MS = 60_000
 /**
  * The relay refuses messages that are timestamped more than this far in the future. Publishers

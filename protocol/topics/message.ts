@@ -1,4 +1,5 @@
-// The formats of publisher keys and of the messages that they sign. Numbers are sizes in bytes.
+// The binary formats of a topic's messages and of *publisher keys*, which are the short-lived
+// records with which a peer's messages are verified. Numbers are sizes in bytes.
 //
 //   key      session 8, peer 32, expiry 8, nonce 8, preimage of the peer id 65
 //            on a closed edge also: the edge's signature 64, the user as JSON
@@ -8,8 +9,9 @@
 // A closed edge is one that requires tokens. A message is *dated again* (redated) if the relay has
 // refused its timestamp, and its publisher signs it once more with the current time.
 //
-// A publisher key needs no signature of its own. The preimage shows which Ed25519 key belongs to
-// the peer, and the signature of each message covers the publisher key.
+// A publisher key needs no signature of its own. A peer id is a hash, and its *preimage* shows
+// which Ed25519 key belongs to the peer, and the signature of each message covers the publisher
+// key.
 //
 // A session is the lifetime of one publisher key. The session id and the time together form the
 // message id. The time is on the edge's clock, in ms modulo 2^32, and increases with each message
@@ -119,7 +121,10 @@ export function messageHeader(
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
 }
 
-/** A message's id is predictable, so its trace takes its id from the signature. */
+/**
+ * Returns the id under which the message is traced. It is taken from the signature, because a trace
+ * id should be random and the message's own id is predictable.
+ */
 export function readTraceId({ bytes }: TopicMessage): Uint8Array {
   const signature = bytes.subarray(-SIZES.compactSignature)
   return signature.subarray(0, TRACE_ID_BYTES)

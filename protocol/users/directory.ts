@@ -1,11 +1,12 @@
-// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's
-// identity, and back. Decision 12 explains the design.
+// The rules of the user directory, which maps each user id to the peer id of the user's identity,
+// and back. Decision 12 explains the design.
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a
 // replaced identity never comes back.
 //
-// A *closed* edge admits only callers with a token. An *entry* is a user's record. To *enrol* is to
-// create that entry or, with another identity, to replace the identity in it.
+// Only a *closed* edge, which admits only callers with a token, has a directory. An *entry* is a
+// user's record. To *enrol* is to create that entry or, with another identity, to replace the
+// identity in it. The directory is divided among Durable Objects called *shards*.
 
 import type { Access } from '../core/access/access.ts'
 import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
@@ -147,8 +148,8 @@ export interface EnrolRequest {
   readonly keys?: string
   readonly device: PeerId
   /**
-   * The identities that the caller wants to replace. A list repeats, at a second edge, a
-   * replacement that was made at the first.
+   * The identities that the caller wants to replace. A client that has made a replacement at one
+   * edge passes a list in order to repeat exactly that replacement at another edge.
    */
   readonly replaces: 'any' | readonly PeerId[]
   readonly note?: string | undefined
@@ -195,11 +196,16 @@ export interface DirectoryService extends LoginService {
   /** Makes the user's sockets prove their access. Resolves to the number of unreachable objects. */
   recheckSockets(userId: string): Promise<number>
   /**
-   * Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard
-   * counts for the whole network.
+   * Counts a voucher, with which a peer spares a newcomer the proof of work (vouchers.ts). Returns
+   * false, and writes nothing, if that would exceed a quota. One shard counts for the whole
+   * network.
    */
   takeVoucher(accounts: string[], quota: number): boolean
-  /** These three are the backend's `Safeguard`, in the shard that has its entry. */
+  /**
+   * The next three methods store what the backend (the client that acts for the application's
+   * server) must not lose. They implement `Safeguard` (../server/member.ts), in the shard that has
+   * the backend's entry.
+   */
   keepServerSecret(secret: string): string
   addServerRoom(room: string): void
   serverRooms(): string[]

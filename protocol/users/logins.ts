@@ -1,5 +1,7 @@
 // Decides which of a user's logins have ended, and which version of the identity secret a login may
-// have. Decision 13 explains the design.
+// have. The *identity secret* is what the application's server gives each of a user's devices, so
+// that they all derive the same keys. The functions here are pure, and the user directory stores
+// the `Logins` that they return. Decision 13 explains the design.
 //
 // A login is a session of the application, and is identified by the time at which it began. A
 // *replacement* moves the user to the identity of a new version of the secret, as after a theft.
@@ -27,7 +29,10 @@ export const REPLACEMENT_MS = HOUR_MS
  */
 export const ENDED_LOGINS_MAX = 256
 
-/** How many abandoned replacements the next one can take documents back from. */
+/**
+ * A replacement that is never finished may already have moved documents to its identity. The next
+ * replacement recovers the documents from at most this many of them.
+ */
 export const ABANDONED_MAX = 16
 
 export interface Logins {
@@ -59,13 +64,16 @@ export function hasEnded(logins: Logins, loggedInAtMs: number): boolean {
   return isTooOld || logins.endedMs.includes(loggedInAtMs)
 }
 
-/** Like the other changes, this returns the same object if nothing needs to be stored. */
+/**
+ * Ends one login. Returns the same object if it has already ended, so nothing needs to be stored.
+ */
 export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
   if (hasEnded(logins, loggedInAtMs)) {
     return logins
   }
 
-  // Without its exception, this login may already count as ended, so we check again.
+  // This login was spared when a replacement ended all others. Once we withdraw that exception,
+  // `endedUntilMs` may already cover it, so we check again.
   if (loggedInAtMs === logins.sparedMs) {
     return endLogin({ ...logins, sparedMs: undefined }, loggedInAtMs)
   }
@@ -86,8 +94,9 @@ function isRecent(loggedInAtMs: number, nowMs: number): boolean {
 }
 
 /**
- * Removing a device ends its login. A thief with an old cookie could otherwise end each new login
- * of the owner before it has done anything.
+ * Decides whether one login may end another by removing its device. An old login may not end a
+ * recent one. Otherwise a thief with an old cookie could end each new login of the real user before
+ * that has had time to lock the thief out.
  */
 export function mayEndLogin(logins: { callerMs: number; targetMs: number }, nowMs: number) {
   return isRecent(logins.callerMs, nowMs) || !isRecent(logins.targetMs, nowMs)
@@ -156,7 +165,8 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
   const { loggedInAtMs, wantsReplacement, nowMs } = visit
 
   if (loggedInAtMs === undefined) {
-    // This could be any login, including one that has ended.
+    // The application has not said which login this is, so it could be one that has ended. We admit
+    // it only if none has ever ended, and never let it replace the identity.
     const hasAnyEnded = logins.endedUntilMs > 0 || logins.endedMs.length > 0
     if (wantsReplacement || hasAnyEnded) {
       return 'untracked'

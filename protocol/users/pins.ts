@@ -1,8 +1,11 @@
-// The keys that a device has pinned for users. Every feature that maps a user to a key, or a key to
-// a user, asks this table, and the directory's answers count only as far as the table takes them.
+// Remembers which key belongs to which user, so that a device notices if the edge's user directory
+// later reports a different key (trust on first use). Every feature that maps a user to a key, or a
+// key to a user, asks this table. An answer from the directory counts only once the table has
+// accepted it.
 //
 // A *pin* records the key first seen for a user. A user is *verified* once the application has
-// compared safety numbers. Here a key is named by its peer id.
+// confirmed the key by comparing safety numbers (fingerprints of both users' keys). Here a key is
+// named by its peer id.
 //
 // `observe` and `approve` only propose a pin, so that the host can store it before it calls `set`.
 //
@@ -83,14 +86,15 @@ export class PinTable {
     return this.get(userId)
   }
 
-  /** Returns the user for whom this key speaks. */
+  /** Returns the user who is pinned to this key. A key that awaits approval has no user yet. */
   userOf(id: string): string | undefined {
     const pin = this.withKey(id)
     return pin?.id === id ? pin.userId : undefined
   }
 
   /**
-   * Returns the user for whom this key spoke until the directory reported it as replaced.
+   * Returns the user who had this key until the directory reported it as replaced. Mail that was
+   * sent with the key before then can still be attributed to that user.
    *
    * For a verified user, only the verified key counts, and only until the application approves its
    * successor. Otherwise the edge could backdate mail from a key of its own, or from a stolen one.
@@ -109,7 +113,9 @@ export class PinTable {
     })
   }
 
-  /** The pins of the users to whom nothing may be sent. */
+  /**
+   * The pins of verified users whose new key awaits approval. Nothing may be sent to these users.
+   */
   get changed(): Pin[] {
     return [...this.#pins.values()].filter(({ change }) => change !== undefined)
   }
@@ -122,8 +128,9 @@ export class PinTable {
   /**
    * Returns true if a peer must be kept out of a room or topic in which the edge calls it `userId`.
    *
-   * An unverified user may have any new key there, because ephemeral clients are in no directory.
-   * Demanding the pinned key would gain nothing, since the edge can change that pin.
+   * Clients with a temporary identity are not in the directory, so an unverified user may appear
+   * there with any new key. Demanding the pinned key would gain nothing, because the edge can
+   * change an unverified pin anyway.
    */
   contradicts(userId: string, id: string): boolean {
     if (this.#belongsToAnother(id, userId)) {
@@ -152,6 +159,8 @@ export class PinTable {
     }
 
     if (pin.id === id) {
+      // The key is unchanged. We store the pin again only if that is needed to keep it from
+      // eviction.
       return this.#isHalfwayToEviction(userId) ? pin : undefined
     }
 
@@ -232,7 +241,10 @@ export class PinTable {
     return owner !== undefined && owner !== userId
   }
 
-  /** A pin that is in use is stored again halfway to its eviction, instead of at every use. */
+  /**
+   * Pins are evicted in the order in which they were last stored. To save writes, a pin that is in
+   * use is not stored again at every use, but only once it is halfway to being evicted.
+   */
   #isHalfwayToEviction(userId: string): boolean {
     const writtenAt = this.#unverifiedWrittenAt.get(userId) ?? this.#writes
     return this.#writes - writtenAt >= UNVERIFIED_PINS_MAX / 2

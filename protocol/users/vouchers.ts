@@ -1,9 +1,10 @@
-// The quota for vouchers, with which an established peer spares a newcomer the proof of work.
-// Decision 1 explains the design.
+// A new identity normally has to solve a proof of work before the edge admits it. An established
+// peer, the *sponsor*, can spare it that by giving it a *voucher*. This file limits how many
+// vouchers are issued. Decision 1 explains the design.
 //
 // Identities are cheap, so a quota per identity alone would let each vouched identity vouch for
-// more. Every voucher therefore also counts against the sponsor's address (or user, on a closed
-// edge), and against a total for the network.
+// more. Every voucher therefore also counts against the sponsor's address (or user, on an edge that
+// requires tokens), and against a total for the network.
 
 import { DAY_MS } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'

@@ -2,9 +2,10 @@
 //
 //   chunk i   AEAD(key, nonce: i, associated data: label ‖ file size, hash of chunk i + 1 ‖ bytes)
 //
-// The last chunk has zeros in place of a hash, and the reference holds the hash of the first. The
-// AEAD alone would let anyone who has the key write other content. With the chain, a reference
-// stands for exactly one file, and a reader can verify each chunk before it passes it on.
+// The last chunk has zeros in place of a hash. The hash of the first chunk is in the file's
+// *reference*, which is the value that users share to give each other access to the file. The AEAD
+// alone would let anyone who has the key write other content. With the chain, a reference stands
+// for exactly one file, and a reader can verify each chunk before it passes it on.
 //
 // A chunk depends on the next one, so a file is encrypted and uploaded from its end. That takes a
 // single pass, and no list of hashes.

@@ -1,10 +1,13 @@
-// Holds the records that a relay has yet to forward, and divides both its bandwidth and its memory
-// equally among their senders.
+// When this client relays between other peers, their encrypted packets (*records*) wait in this
+// queue. It divides both our bandwidth and our memory equally among the senders.
 //
-// This is self-clocked fair queueing. Each sender has a position, counted in bytes, and the record
-// that would leave its sender at the lowest position goes next. Waiting records have no position of
-// their own, because traffic to a fast receiver would move the clock past the whole backlog of a
-// slow one, and newcomers would then queue behind that backlog.
+// This is self-clocked fair queueing. Each sender has a *position*, which advances by the size of
+// each record that we forward for it. The next record to go is the one after which its sender's
+// position would be lowest.
+//
+// Unlike in the usual algorithm, a record is not given a position when it is queued. If it were,
+// traffic to a fast receiver would move the clock past all records that wait for a slow receiver,
+// and a new sender would have to wait behind that whole backlog.
 //
 // When a receiver's buffer is full, the sender with the longest backlog loses its newest records.
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
@@ -15,8 +18,8 @@ import { KIB, MIB } from '../../core/base/units.ts'
 /** Maximum size of the records that wait for one receiver. */
 const WAITING_BYTES_MAX = MIB
 /**
- * Once a receiver has this much to acknowledge, its records stay here, because the link's own queue
- * knows nothing of their senders.
+ * Once this many forwarded bytes await a receiver's acknowledgement, further records stay in this
+ * queue. The link's own queue does not know their senders, so it could not share fairly.
  */
 const UNACKNOWLEDGED_BYTES_MAX = 128 * KIB
 /** Each record counts this much more than its size, for the memory and the work that it takes. */
@@ -43,8 +46,8 @@ export class ForwardingQueue<Item extends Forwarded> {
   /** For each receiver, the cost of the records that have left the queue but are not settled. */
   readonly #unacknowledgedBytes = new Map<string, number>()
   /**
-   * The highest position so far. A sender moves here when it is served, and starts here, so that
-   * idling earns it no credit.
+   * The highest position that any sender has reached. A new sender starts at this position, and one
+   * that is served catches up with it, so a sender cannot save up credit by being idle.
    */
   #clock = 0
 

@@ -3,6 +3,11 @@
 // and the pacer (pacer.ts). It then waits for the total upload bandwidth, which is divided among
 // the kinds of traffic (the *shares*) in shares.ts. See ../README.md.
 //
+// The host (client/connections/traffic.ts) sends once it gets a `grant`. Reliable messages ask for
+// one *fragment* (a piece of a message) at a time, and streams for one chunk. *Live* traffic is
+// that of a call, a game or a live stream. Bulk streams *yield* to it, which means that the pacer
+// slows them down.
+//
 // Invariants
 // 1. Each request to send is answered by exactly one `grant` effect.
 // 2. A message can be refused in only two cases: if we are forwarding it for another peer, or if
@@ -43,8 +48,8 @@ const FAR_BATCH_MS = 20
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
 /**
- * While data arrives, a receiver resends its limit at this interval, well before the sender would
- * stop yielding to its live traffic.
+ * A sender yields to a receiver's live traffic only for `LIVE_MS` after the receiver's last `limit`
+ * message. While data arrives, the receiver therefore repeats that message at this interval.
  */
 const RESEND_LIMIT_MS = LIVE_MS / 3
 /**
@@ -122,8 +127,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#effects = []
     this.#handle(input)
 
-    // Acknowledgements arrive in batches. If each of them granted a request, the shares that are
-    // about to ask again would be passed over (see `Shares.takeReady`).
+    // We grant requests only on a timer or on a new request. Other inputs, such as
+    // acknowledgements, arrive in batches. If each of those granted a request, a share that has
+    // just been served would lose its turns before it could ask again (see `Shares.takeReady`).
     const isSendRequest = 'ticket' in input
     if (input.kind === 'wake' || isSendRequest) {
       this.#grant(nowMs)
@@ -157,6 +163,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         return this.#requestStream(input)
 
       case 'moved':
+        // Stream data has moved. Data of ours updates the measured throughput, and data of the
+        // peer's makes it one of the senders that share our download limit.
         if (input.isOurs) {
           return this.#getState(input.peer).acknowledged(input.bytes, this.#nowMs)
         }
@@ -198,6 +206,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const state = this.#getState(peer)
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
 
+    // We refuse any message if the queue is full. We also refuse to forward one for another peer if
+    // the link is slow and the message is not urgent, or if it exceeds the forwarding limits.
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
     const isTooSlowToForward = forOthers && isSlow && !isUrgent
@@ -216,7 +226,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return this.#delay(request, atMs)
     }
 
-    // The first message after a batch has left opens the next one.
+    // All other priorities wait until the current batch is sent. If no batch is open, this message
+    // opens one.
     if (state.batchUntilMs <= this.#nowMs) {
       state.batchUntilMs = this.#nowMs + batchMs
     }
@@ -233,7 +244,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
 
-    // A bucket counts kilobits, so each message is charged as one of them.
+    // `Bucket` takes its rate in kilobits per second. Charging each message as one kilobit turns
+    // that into messages per second.
     const countedAtMs = isCounted
       ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
       : 0
@@ -306,8 +318,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   // rate holds until it is replaced, so that it also covers a burst after a long silence.
 
   /**
-   * Stays true after a limit is lifted, because a peer that we could not reach at that moment may
-   * still observe it.
+   * True if we have, or have ever had, a download limit. A peer that was unreachable when the limit
+   * was lifted may still observe it, so we must keep telling senders the current value.
    */
   get limitsDownload(): boolean {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings

@@ -3,8 +3,10 @@
 // that delay is small. WebRTC's own congestion control is not enough, because it only slows down
 // when the queue overflows.
 //
-// A *probe* is a tiny message whose acknowledgement measures the round trip. Only one is in flight
-// at a time.
+// The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
+// for such traffic. It calls `reserve` for each chunk, sends a *probe* when `shouldProbe` says so,
+// and reports the answer with `probed`. A probe is a tiny message whose acknowledgement measures
+// the round trip. Only one is in flight at a time.
 
 import { Bucket } from './bucket.ts'
 
@@ -16,7 +18,10 @@ const PROBE_MS = 50
 const FILTER_PROBES = 4
 /** Jitter is a moving average over about this many probes. */
 const JITTER_PROBES = 16
-/** How many times the jitter is tolerated before a link is congested, or a probe is overdue. */
+/**
+ * Margins for a noisy link, as multiples of its jitter. The first is added to the delay that counts
+ * as congestion, and the second to the time after which a probe is overdue.
+ */
 const CONGESTED_JITTERS = 1.5
 const OVERDUE_JITTERS = 4
 const START_KBPS = 200

@@ -94,10 +94,11 @@ export class Shares {
   /**
    * Removes and returns the requests that may be sent now.
    *
-   * A stream or a lane asks for its next chunk only once the previous one is granted. If the
-   * tokens that a late timer has let pile up were spent at once, every share would get one chunk,
-   * whatever its weight. So we stop when a share runs empty, and continue with the next request,
-   * which usually comes from that share, or else with a timer.
+   * With an upload limit, we stop as soon as a share's queue is empty. The reason is that a sender
+   * asks for its next chunk only after the previous one is granted, so each share usually has just
+   * one request waiting. If a late timer has let tokens pile up and we spent them all at once,
+   * every share would get one chunk, whatever its weight. The remaining tokens are spent at the
+   * next call, which the next request (usually from the same share) or a timer causes.
    */
   takeReady(nowMs: number): SendRequest[] {
     const isLimited = Number.isFinite(this.#settings.uploadKbps)

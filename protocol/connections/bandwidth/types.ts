@@ -23,9 +23,9 @@ export type BandwidthInput =
   /** A whole message. `forOthers` means that we are forwarding it, so it may be refused. */
   | ({ readonly kind: 'message'; readonly forOthers: boolean } & SendRequest)
   /**
-   * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each
-   * lane asks for only one at a time. `isCounted` marks the beginning of a channel message, which
-   * counts towards `sendsPerSecond`.
+   * A piece of a reliable message that is waiting in a link's queue. It is neither batched nor
+   * refused, because each lane (an ordered queue within the link) asks for only one at a time.
+   * `isCounted` marks the beginning of a channel message, which counts towards `sendsPerSecond`.
    */
   | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
   /** A stream may be granted fewer bytes than it requested. */

@@ -1,6 +1,6 @@
 // The pool of a client's direct links. Features declare which links they need by holding them. The
 // manager opens those links, detects failures, closes idle links and keeps the total below the
-// limit. See ../README.md.
+// limit. client/connections/pool.ts hosts this machine, and ../README.md has more details.
 //
 // A link is *held* if a feature (a *holder*) has asked for it, and *used* while the application or
 // a stream depends on it. Either makes it *needed*. The pool also lists links that nobody here
@@ -65,8 +65,9 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   /**
-   * Returns true if the core must keep the link even when we share no room with the peer. A link
-   * that is merely used lives as long as its use, so it needs no help from the pool.
+   * Returns true if the pool wants the link kept open even though we share no room with the peer. A
+   * link that is used but not held does not need to be retained, because it stays open for as long
+   * as it is used.
    */
   isRetained(peer: string): boolean {
     const entry = this.#entries.get(peer)
@@ -192,9 +193,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   // ---- the pool ---------------------------------------------------------------------------------
 
   /**
-   * A full pool accepts an incoming link and evicts an older one. If honest peers refused links
-   * whenever their pool was full, new peers would end up connected only to attackers, who never
-   * refuse a link. Connection attempts do not count towards the limit, because they may fail.
+   * Evicts links until the pool is within its limit again. A full pool accepts an incoming link and
+   * makes room for it afterwards. If honest peers refused links whenever their pool was full, new
+   * peers would end up connected only to attackers, who never refuse a link. Connection attempts do
+   * not count towards the limit, because they may fail.
    */
   #evictSurplus(): void {
     for (let open = this.#countedLinks; open.length > this.linksMax; open = this.#countedLinks) {

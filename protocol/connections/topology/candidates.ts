@@ -1,11 +1,13 @@
-// Picks the peers that could become neighbours. Candidates come from this peer's home group and
-// from a second group that it joins temporarily. While the edge is unreachable, they come from the
-// introductions of existing neighbours.
+// Picks the peers that could become this peer's neighbours in an overlay, for the topology machine
+// (machine.ts). An overlay's peers meet in hidden rooms called *groups*, whose member lists are
+// called *rosters*. Candidates come from this peer's home group and from a second group that it
+// joins temporarily. While the edge is unreachable, existing neighbours introduce their own
+// neighbours instead.
 //
 // Each neighbour fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for
-// a supernode. A *hub* is a long-lived peer that serves the peers near it. The parameter `leaving`
-// is a neighbour that the candidate would replace, and that therefore does not count against any
-// limit.
+// a supernode, which is a long-lived peer that serves the whole overlay. A *hub* is a long-lived
+// peer that serves the peers near it. The parameter `leaving` is a neighbour that the candidate
+// would replace, and that therefore does not count against any limit.
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
@@ -86,9 +88,10 @@ export class Candidates {
   }
 
   /**
-   * Returns true for the links that hold clusters together: from a member to a hub of its own
-   * cluster, and from a hub to the hubs of nearby clusters. A measured round trip may be twice the
-   * diameter because estimates are inexact. Beyond that, the coordinate was wrong or a lie.
+   * Returns true for the links that hold latency clusters (clusters.ts) together: from a member to
+   * a hub of its own cluster, and from a hub to the hubs of nearby clusters. Clusters are formed
+   * from estimated round trips, so we allow a measured one to be twice the cluster's diameter. If
+   * it is longer still, the peer's coordinate was wrong or dishonest.
    */
   isClusterLink(from: OverlayMember, to: OverlayMember, roundTripMs: number | undefined): boolean {
     const slots = this.#slots
@@ -134,9 +137,10 @@ export class Candidates {
   }
 
   /**
-   * If an introduced peer is not in our roster, we assume that it is in the same network as the
-   * neighbour that introduced it. The per-network limit then keeps one neighbour from filling all
-   * our slots with the peers that it introduces.
+   * Returns the member entry for a peer that the neighbour `through` has introduced, or undefined
+   * if `through` is not our neighbour. If the peer is not in our roster, we assume that it is in
+   * the same network as the neighbour that introduced it. The per-network limit then keeps one
+   * neighbour from filling all our slots with the peers that it introduces.
    */
   introducedBy(
     through: string | undefined,

@@ -1,13 +1,14 @@
-// Divides a group into latency clusters, and chooses the hubs of each cluster. No peer coordinates
-// this. Every member publishes a *placement* in the group's roster, which holds its network
-// coordinate (coordinates.ts) and, for a hub, its load. All members derive the same clusters and
-// hubs from that roster.
+// Divides a group into clusters of peers with short round trips between them, and chooses the hubs
+// of each cluster. No peer coordinates this. Every member publishes a *placement* in the group's
+// roster (its member list). The placement holds its network coordinate (coordinates.ts) and, for a
+// hub, its load. All members derive the same clusters and hubs from that roster.
 //
-// The oldest `hubsMin` candidates of a cluster are always hubs. While the mean load of the hubs is
-// high, the next oldest candidate promotes itself by saying so in its placement, and while it is
-// low, the youngest hub steps down in the same way. Such a claim counts only within the older half
-// of a cluster, so a newcomer cannot appoint itself. A hub that steps down keeps its links until
-// the usual rounds replace them.
+// The members that may be hubs are ranked, with the application's preferred peers first and the
+// rest from oldest to youngest (group.ts). The best `hubsMin` of a cluster are always hubs. While
+// the mean load of the hubs is high, the next in rank promotes itself by saying so in its
+// placement. While it is low, the last hub steps down in the same way. Such a claim counts only if
+// the member's rank is within half the cluster's size, so a newcomer cannot appoint itself. A hub
+// that steps down keeps its links until the topology machine's periodic rounds replace them.
 //
 // A *hub* is a member to which the others in its cluster link first. A *group* is the room in which
 // about a hundred peers of an overlay meet.
@@ -19,8 +20,8 @@ import { estimateMs } from './coordinates.ts'
 import type { OverlayMember } from './types.ts'
 
 /**
- * Only the oldest members up to this number are clustered, because the work grows with the cube.
- * Honest groups are rarely larger.
+ * Only the oldest members up to this number are clustered, because the work grows with the cube of
+ * their number. Honest groups are rarely larger.
  */
 const CLUSTERED_MAX = 160
 

@@ -1,5 +1,5 @@
 // A group is a hidden room in which the peers of an overlay meet. Every member derives the same
-// roles from its roster, without coordination.
+// roles from the room's roster (its member list), without coordination.
 //
 // A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
 // *leaves*. A *relay peer* is one that forwards messages for others.
@@ -17,15 +17,15 @@ import type { OverlayMember, Role } from './types.ts'
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
 /**
- * A large overlay becomes a star if this fraction of a group is reachable and has been a member for
- * `STABLE_AGE_MS`.
+ * A large overlay becomes a star, in which peers link to supernodes, if this fraction of a group is
+ * reachable and has been a member for `STABLE_AGE_MS`.
  */
 const STABLE_FRACTION = 0.05
 const STABLE_AGE_MS = 10 * MINUTE_MS
 
 /**
- * Machines that share a roster also share its `Group`, which saves most of the sorting in large
- * simulations.
+ * Caches the `Group` of each roster array. In large simulations, many topology machines are given
+ * the same array, so this saves most of the sorting.
  */
 const groups = new WeakMap<readonly OverlayMember[], Group>()
 

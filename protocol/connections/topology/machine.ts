@@ -4,8 +4,10 @@
 // Periodic rounds retry empty slots, replace slow near links and rotate old random links. See
 // ../README.md.
 //
-// Candidates come from *groups*, which are hidden rooms. The peer stays in its home group, and
-// joins a second one only for as long as it needs to open links to random peers.
+// Candidates come from *groups*, which are hidden rooms whose member lists are called *rosters*.
+// The peer stays in its home group, and joins a second one only for as long as it needs to open
+// links to random peers. To *hold* a link is to ask the connection pool to open it and keep it
+// open. The host, client/connections/overlay.ts, does that and sends the messages.
 //
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.
@@ -132,8 +134,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#effects = []
     this.#handle(input)
 
-    // Reports of conduct are frequent, and rarely free a slot. `#recordConduct` refills one that
-    // does.
+    // Any input may have freed a slot or brought a new candidate. We skip the search after a report
+    // on a neighbour's conduct, because those are frequent and rarely free a slot. When one does,
+    // `#recordConduct` refills the slot itself.
     if (input.kind !== 'conduct') {
       this.#fillSlots()
     }
@@ -387,7 +390,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       this.#tryFill('random', this.#rotating)
     }
 
-    // While the second group's roster is on its way, the rotation stays pending.
+    // A rotation gets one attempt to find a replacement. If that attempt is still waiting for the
+    // second group's roster, we keep `#rotating` and try again at the next input.
     if (this.#awaitsRoster) {
       return
     }
@@ -489,8 +493,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   // ---- rounds -----------------------------------------------------------------------------------
 
   /**
-   * The first round starts after a random delay, so that peers that joined together do not all act
-   * at the same moment.
+   * Schedules the first rounds. They are brought forward by a random time, so that peers that
+   * joined together do not all act at the same moment.
    */
   #startRounds(): void {
     const startMs = this.#nowMs - (this.#config.random() * DISCOVER_MS) / 2
@@ -562,6 +566,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const { self, joined } = this.#slots
     const candidates = this.#candidates
 
+    // Links to light peers and links that hold latency clusters together are never replaced.
     const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
       slot === 'near' &&
       member.isRelayPeer &&

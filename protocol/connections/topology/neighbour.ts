@@ -1,4 +1,6 @@
-// Tracks the state, behaviour and score of a neighbour, or of a peer that is about to become one.
+// Tracks the state, behaviour and score of a neighbour in an overlay, or of a peer that is about to
+// become one. The topology machine (machine.ts) uses the score to decide which neighbour to replace
+// or to drop first.
 
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'

@@ -1,5 +1,7 @@
-// Tracks this peer's own latency coordinate and its role as a hub, and decides when to publish
-// them.
+// Maintains this peer's *placement*: its network coordinate (coordinates.ts), whether it is a hub
+// for the peers near it, and its load. Peers form latency clusters from each other's placements
+// (clusters.ts). The topology machine calls `update` once per round, which also decides whether the
+// placement has changed enough to be published again.
 
 import type { Coordinate } from '../frames.ts'
 import { shouldBeHub } from './clusters.ts'

@@ -1,5 +1,5 @@
-// Tracks the neighbour slots of one peer in an overlay. It decides which slots are empty, who may
-// fill them, and who is pruned first.
+// Tracks the neighbour slots of one peer in an overlay, for the topology machine (machine.ts). It
+// decides which slots are empty, who may fill them, and who is pruned first.
 //
 // A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *relay peer*
 // forwards messages for others, and a *light peer* does not. A neighbour is *chosen* if we asked
@@ -71,8 +71,9 @@ export class Slots {
   }
 
   /**
-   * The leaves that this peer serves over near links, as a percentage of those plus its free slots.
-   * A peer that accepts no more links is at 100.
+   * How full this peer is as a hub: the number of leaves (peers without a special role) that it
+   * serves over near links, as a percentage of that number plus its free slots. A peer that accepts
+   * no more links is at 100.
    */
   get loadPercent(): number {
     const served = this.count(

@@ -1,7 +1,8 @@
 // The configuration, inputs and effects of the topology machine.
 //
 // That machine chooses a peer's neighbours in an overlay. Candidates come from *groups*, which are
-// hidden rooms: the peer's home group, and a second one that it joins temporarily.
+// hidden rooms: the peer's home group, and a second one that it joins temporarily. A group's
+// *roster* is its member list.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Placement, TopologyMessage } from '../frames.ts'

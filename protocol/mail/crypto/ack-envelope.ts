@@ -1,7 +1,9 @@
 // Encrypts acknowledgements with the key that came with the acknowledged messages.
 //
-// They bypass the ratchet, so that they cost no key encapsulation and remain readable when either
-// side has dropped its sessions. The result has the size and the outside of any other envelope.
+// Ordinary messages are encrypted in a double ratchet session (ratchet.ts). Acknowledgements are
+// not, so they cost no key encapsulation and remain readable when either side has dropped its
+// sessions. To an observer, the result has the same size and unencrypted fields as any other
+// envelope.
 
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'

@@ -1,8 +1,10 @@
-// Decrypts envelopes.
+// Decrypts the envelopes that arrive in our mailbox. `openEnvelope` is the entry point, and
+// session-record.ts has the matching encryption.
 //
 // An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet
 // turn that it could belong to, and compare it with the envelope's tag. If none matches, the
-// envelope may be a first message, so we try our prekeys.
+// envelope may be a first message, so we try our *prekeys*, which are the keys that we publish so
+// that others can start a session while we are offline.
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
 // envelope.
@@ -164,6 +166,7 @@ async function findTurn(
 function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
   return sessionRecord.sessions.flatMap((session) => {
     const { phase, receiving } = session
+    // If we sent last, the peer's reply will begin a new turn, which has no chain yet.
     const answer = phase.kind === 'sending' ? [{ headerKeys: phase.answer, chain: undefined }] : []
     const received = receiving.flatMap((chain) =>
       chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
@@ -244,7 +247,8 @@ async function nextTurn(
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
 
-  // The peer's claim is capped, or a time in the far future would outrank every later session.
+  // The peer tells us when it created its session record, and we send in the sessions of its newest
+  // record. We cap that time, or one in the far future would outrank every later session.
   const claimedCreatedAtMs = Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS))
 
   return {
@@ -325,7 +329,8 @@ async function openFirst(
     }
   }
 
-  // The session began without a one-time prekey, and has been deleted since.
+  // We have no such session. If we remember its id, it existed once and has been deleted, so this
+  // message is a replay. Only sessions that began without a one-time prekey are remembered.
   if (isRemembered(prekeys, sessionId)) {
     return dropped('replayed')
   }

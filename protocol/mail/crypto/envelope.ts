@@ -1,6 +1,11 @@
-// The format of envelopes. They come in four sizes and look like random bytes. Where a first
-// message has a KEM ciphertext, a later message of the same size has a decoy, so an observer cannot
-// tell them apart. Both are at the same offset, which we call the *slot*.
+// The binary format of envelopes, which are the encrypted messages that a mailbox stores. They come
+// in four sizes and look like random bytes.
+//
+// There are two kinds. A *first* message goes to a peer that has not replied yet, and carries an
+// address and an *introduction* that start a session. A *later* message carries a ratchet header
+// instead. A first message needs a key encapsulation (KEM) ciphertext at an offset that we call the
+// *slot*. A later message of the same size has a decoy there, so an observer cannot tell them
+// apart.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -86,7 +91,10 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
  * instead.
  */
 export const HEADER = t.record({
-  /** Encapsulates the turn's secret to the recipient's latest ratchet key. */
+  /**
+   * Encapsulates the secret of this turn (the messages that one side sends before it gets a reply)
+   * to the recipient's latest ratchet key.
+   */
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
   /** When the sender created its session record. */

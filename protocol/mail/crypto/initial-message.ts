@@ -1,10 +1,15 @@
-// Starts a session. The sender's introduction proves its identity, and is encrypted to the
-// recipient's prekeys. Its signature covers the recipient and those prekeys, so it cannot be
-// forwarded to anyone else. The signature does not cover the message content.
+// Starts an encrypted session: the sender calls `initiateSession`, and the recipient
+// `acceptSession`. The recipient may be offline, so it has published *prekeys* in advance: a signed
+// prekey that all senders share, and one-time prekeys that are each used once.
+//
+// The sender's *introduction* proves its identity, and is encrypted to those prekeys. Its signature
+// covers the recipient and those prekeys, so it cannot be forwarded to anyone else. The signature
+// does not cover the message content.
 //
 // The session's secret is encapsulated to the one-time prekey, or to the signed prekey if there is
-// none. The sender stores and repeats only the ciphertext, which it cannot decapsulate itself, so a
-// thief of its storage cannot derive the keys of messages that it has sent.
+// none. The sender repeats its introduction in every message until it gets a reply, so it has to
+// store it. It stores only the ciphertext, which it cannot decapsulate itself. An attacker who
+// steals its storage therefore cannot derive the keys of the messages that it has sent.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -194,8 +199,9 @@ export async function acceptSession(
 ): Promise<AcceptedSession | MailDrop> {
   const from = await derivePeerId(suite.hash, initialMessage.publicKey)
 
-  // An introduction with a timestamp in the future is accepted. The sender's clock is probably just
-  // wrong, and the sender has already been told that the message was stored.
+  // We reject an introduction that is too old, but accept one with a timestamp in the future. The
+  // sender's clock is probably just wrong, and it has already been told that the message was
+  // stored.
   const oldestAcceptedMs = nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS
   if (initialMessage.hour * HOUR_MS < oldestAcceptedMs) {
     return 'hour'

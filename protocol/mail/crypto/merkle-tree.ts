@@ -1,7 +1,8 @@
-// A Merkle tree that lets one signature cover many prekeys. It always has 64 leaves, so all paths
-// have the same length. Leaves and inner nodes are hashed with different prefixes, so that a node
-// cannot be passed off as a leaf. Unused leaves are filled with zeros, because nobody knows an
-// input that hashes to zero.
+// A Merkle tree that lets one signature cover a whole batch of one-time prekeys (the public keys
+// with which senders start a session). The owner signs the root, and a sender checks the one prekey
+// that it gets against that root. It always has 64 leaves, so all paths have the same length.
+// Leaves and inner nodes are hashed with different prefixes, so that a node cannot be passed off as
+// a leaf. Unused leaves are filled with zeros, because nobody knows an input that hashes to zero.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'

@@ -1,4 +1,6 @@
-// Defines the format of published prekeys, and verifies them.
+// Defines the format of published prekeys, and verifies them. *Prekeys* are public keys that a
+// mailbox's owner publishes so that others can start an encrypted session while it is offline. All
+// senders share the *signed prekey*, whereas each *one-time prekey* is handed out once.
 //
 // An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge
 // verifies the publication, and gives each new sender a bundle that consists of the head and one of

@@ -1,7 +1,10 @@
-// Generates and erases an owner's prekeys. Only their seeds are stored. A prekey is erased once no
-// message for it can arrive any more, and a one-time prekey is also erased as soon as it has been
-// used. Sessions that began without a one-time prekey are remembered, so that their first message
-// cannot be replayed.
+// Generates and erases the *prekeys* of a mailbox's owner: the keys that it publishes so that
+// others can start an encrypted session while it is offline. All senders share the *signed prekey*,
+// whereas each *one-time prekey* is used for one session.
+//
+// Only the seeds of the keys are stored. A prekey is erased once no message for it can arrive any
+// more, and a one-time prekey is also erased as soon as it has been used. Sessions that began
+// without a one-time prekey are remembered, so that their first message cannot be replayed.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'

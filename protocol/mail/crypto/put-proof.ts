@@ -81,8 +81,9 @@ export async function checkAccess(
 }
 
 /**
- * Returns the resource that a stranger's challenge must name. `audience` is the hash of the origin
- * and the network (protocol/core/admission/pass.ts).
+ * Returns the *resource* of a stranger's proof of work, which is a hash that ties the edge's
+ * challenge to one mailbox. `audience` is the hash of the origin and the network
+ * (protocol/core/admission/pass.ts).
  */
 export function mailResource(
   hash: Hash,

@@ -1,7 +1,10 @@
-// The double ratchet. A turn is a run of messages from one side. Each turn gets new secrets from a
-// key encapsulation, and each message gets a new key from a hash chain. An attacker who steals the
-// state can read the rest of the current turn. Earlier messages stay secret, and later ones are
-// secret again once both sides have begun a new turn.
+// The double ratchet, which derives the key of each message in a session. session-record.ts uses it
+// to encrypt, and decryption.ts to decrypt.
+//
+// A *turn* is a run of messages that one side sends before it gets a reply. Each turn gets new
+// secrets from a key encapsulation, and each message gets a new key from a hash chain. An attacker
+// who steals the state can read the rest of the current turn. Earlier messages stay secret, and
+// later ones are secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_GAP_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
@@ -151,7 +154,8 @@ async function advanceTo(
   let key = chain.key
   let next = chain.next
 
-  // Only the last keys would be retained, so the earlier ones are not even derived.
+  // We keep at most `MAIL_SKIPPED_MAX` keys of skipped messages. If the gap is longer, we step over
+  // its first part without deriving message keys.
   for (; key !== undefined && next < number - MAIL_SKIPPED_MAX; next++) {
     key = await expand(hash, key, CHAIN_STEP, [])
   }

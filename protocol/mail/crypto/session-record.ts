@@ -1,9 +1,11 @@
-// Maintains the session record for one peer, and encrypts messages to that peer. Commit the updated
-// record before sending an envelope.
+// Encrypts messages to one device of a peer (`seal`), and maintains the *session record*, which
+// holds all our double ratchet sessions with that device. Commit the updated record before sending
+// an envelope.
 //
 // A record holds several sessions, because both sides may begin one at the same time, or lose their
 // state. A session is *verified* if its other side is known to be the device that owns the mailbox.
-// A *strict* record sends only in verified sessions.
+// A *strict* record sends only in verified sessions. We start a session from the peer's *bundle* of
+// published keys, and add our *introduction* to each message until the peer replies.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -96,10 +98,13 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
 }
 
 /**
- * Returns the proof to include in our next message, if there is another session that the peer may
- * trust. Only the two sides of a session know its id, so the proof shows that the same device is in
- * both. Without it, two strict peers would each send only in their own session, and neither
- * session's ratchet would advance.
+ * Returns the device proof to include in our next message, or undefined if we have no second
+ * session to refer to.
+ *
+ * Each side verifies only the session that it began itself. Two strict peers would therefore each
+ * send only in their own session, and neither ratchet would advance. The proof is a hash of the ids
+ * of both sessions. Only the two sides of a session know its id, so this shows the peer that the
+ * same device is in both, and it can then verify ours too (`withProof`).
  */
 export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
   const used = sessionToSendOn(record, nowMs)
@@ -150,10 +155,16 @@ export function abandonSessions(record: SessionRecord, nowMs: number): SessionRe
   }
 }
 
-/** A receiver that has nothing to say still turns the ratchet after this many messages. */
+/**
+ * The ratchet gets new secrets only when the receiver replies. After this many messages in a row,
+ * the receiver therefore replies even if it has nothing to send.
+ */
 const UNANSWERED_MAX = 32
 
-/** Returns true if the peer is still introducing itself, or has had no answer for a long turn. */
+/**
+ * Returns true if we should reply just to advance the ratchet: either the peer is still repeating
+ * its introduction, or it has sent `UNANSWERED_MAX` messages without a reply.
+ */
 export function awaitsAnswer({ sessions: [session] }: SessionRecord): boolean {
   if (session?.phase.kind !== 'receiving') {
     return false
@@ -243,8 +254,9 @@ export async function seal(
 }
 
 /**
- * A device that never answers gets a new session every week. The earlier ones only wait for a late
- * reply, which does not need the introduction that makes up most of their size.
+ * Removes a session's introduction once it is too old to be sent. We begin a new session every week
+ * with a device that never answers, and keep the earlier ones only in case of a late reply.
+ * Decrypting that reply does not need the introduction, which makes up most of a session's size.
  */
 function withoutExpiredIntroduction(session: Session, nowMs: number): Session {
   const { phase } = session

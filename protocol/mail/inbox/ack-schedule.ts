@@ -1,7 +1,8 @@
 // Decides when the inbox puts an acknowledgement into a sender's mailbox.
 //
-// An acknowledgement covers a whole stream, so each stream has at most one pending. It first waits
-// a moment, in which a direct link may deliver it. It is then mailed, and retried with backoff.
+// An acknowledgement covers a whole *stream* (the numbered messages from one sender at one
+// priority), so each stream has at most one pending. It first waits a moment, in which a direct
+// link may deliver it. It is then mailed, and retried with backoff.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
@@ -13,9 +14,10 @@ import type { InboxStream } from './types.ts'
 const ACK_RETRY_MAX_MS = HOUR_MS
 
 /**
- * How often we mail a peer the acknowledgement of something that came over a link. That costs us an
- * envelope, and has cost the peer nothing. A sender that misses one falls back on our mailbox, and
- * is then answered regardless.
+ * Limits how often we mail a peer an acknowledgement for messages that came over a link. Such
+ * messages cost the peer nothing, while each mailed acknowledgement costs us an envelope. If the
+ * limit keeps a sender from getting one, it resends the messages through our mailbox, and the
+ * acknowledgement for those is exempt from the limit.
  */
 const LINK_ACK_RATE: Rate = { burst: 8, perSecond: 1_000 / HOUR_MS }
 
@@ -65,7 +67,8 @@ export class AckSchedule {
     if (pending === undefined) {
       this.#pending.set(stream, { mailAtMs, attempts: 0 })
     } else if (pending.attempts === 0 && !isInFlight(pending)) {
-      // It may be waiting for the rate limit, from which this change may be exempt.
+      // The rate limit may have postponed the pending acknowledgement. The new change may be exempt
+      // from that limit, so we bring the time forward and let `startDue` check again.
       pending.mailAtMs = Math.min(pending.mailAtMs, mailAtMs)
     }
   }

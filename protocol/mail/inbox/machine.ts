@@ -1,6 +1,8 @@
 // The receiver's half of the mail protocol. It puts each stream's messages in order, drops
-// duplicates, hands messages to the application, and decides when to acknowledge them. It treats a
-// part from a link exactly like one from the mailbox.
+// duplicates, hands messages to the application, and decides when to acknowledge them. It treats
+// messages from a link exactly like those from the mailbox. The host decrypts what arrives, and
+// stores the machine's state. `nowMs` is the machine's own time, and `dateMs` is the date, which
+// expiry times refer to.
 //
 // Invariants
 // 1. A stream's messages are accepted at most once, and in the order of their numbers.
@@ -40,15 +42,17 @@ import { UnheardMessages } from './unheard-messages.ts'
 const HANDLING_MAX = 64
 
 /**
- * A mailbox rounds an envelope's expiry up to the hour, so it can still have a message that its
- * sender has reported as expired. We ignore such a message. A smaller delay may be the difference
- * between our clocks, and a larger one means that ours is wrong.
+ * A mailbox rounds an envelope's expiry up to the hour, so it can deliver a message that the sender
+ * has already reported as expired. We ignore a mailed message that is overdue by a time in this
+ * range. If it is overdue by less, our clock may just differ from the sender's. If by more, the
+ * mailbox would have deleted it, so our clock must be wrong.
  */
 const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
 
 /**
- * Beyond either limit, the peer with the most streams loses its least recently used one, whose
- * unacknowledged messages could then arrive twice.
+ * The number of streams that we remember for one peer, and in total. At the first limit we forget
+ * that peer's least recently used stream, and at the second that of the peer with the most streams.
+ * The unacknowledged messages of a forgotten stream could be delivered twice.
  */
 export const STREAMS_PER_PEER_MAX = 64
 const STREAMS_MAX = 4 * MAIL_PEERS_MAX
@@ -114,6 +118,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   receive(input: InboxInput, nowMs: number): readonly InboxEffect[] {
     this.#effects = []
+    // The input only updates the state. Each later step works on the result of those before it:
+    // accept the held parts whose turn has come, deliver the messages, and acknowledge the changes.
     this.#apply(input, nowMs)
 
     this.#reviewHeld(nowMs)
@@ -374,7 +380,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       this.#acks.delete(stream)
       this.#saveStream(stream)
     } else {
-      // An older revision was settled, so the sender is keeping up and may settle this one too.
+      // The sender has confirmed an older acknowledgement than our latest. It is evidently getting
+      // them, so we give it time to confirm the latest one before we mail that.
       this.#acks.postpone(stream, nowMs)
     }
   }
@@ -382,7 +389,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #emitAck(kind: 'linkAck' | 'mailAck', stream: InboxStream): void {
     const { from, id, revision, runs, newest } = stream
 
-    // A large message whose first parts have arrived in turn is not a gap.
+    // We report a gap if a message has arrived that we could not accept, and the sender then
+    // repeats what is unacknowledged. That is unnecessary if the newest message waits for no
+    // earlier one, and only its remaining parts are still on their way.
     const firstPart = this.#heldParts.get(partKeyAt(from, { stream: id, number: newest }, 0))
     const isArriving =
       firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === NOT_BLOCKED

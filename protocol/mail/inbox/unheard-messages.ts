@@ -12,8 +12,9 @@ import type { InboxMessage } from './types.ts'
 const UNHEARD_SHARE_MAX = 0.9
 
 /**
- * No unheard message is refused until such messages have filled `share` of the inbox for `waitMs`,
- * and none of them was read. That gives a late listener time, and a flood cannot renew the wait.
+ * The grace period before any unheard message is refused. It starts when such messages fill `share`
+ * of the inbox, and lasts `waitMs`, so that an application can add its listeners late. It restarts
+ * when one of the messages is read, but not when more arrive, so a flood cannot extend it.
  */
 const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
 

@@ -1,7 +1,7 @@
 // A read position in a mailbox: the last envelope read at each priority, and the scheduler state
-// that decides which priority is next. The object saves it with the owner's socket. Clients receive
-// it as a cursor, together with a random number called the incarnation, which changes whenever the
-// object restarts.
+// that decides which priority is next. The mailbox's Durable Object saves it with the owner's
+// socket, so that it survives hibernation. Clients receive it as a cursor, together with a random
+// number called the incarnation, which changes whenever the object restarts.
 //
 //   cursor     incarnation 6 ‖ position 28
 //   position   4 × (seq 6 ‖ lead 1), most urgent priority first

@@ -1,4 +1,6 @@
-// Decides which devices of an identity have a mailbox. Decision 12 explains the design.
+// Decides which devices of an identity have a mailbox. The list of these devices is the *roster*.
+// The functions here are pure: they return a new roster, which the caller stores. Decision 12
+// explains the design.
 //
 // An identity has a few *slots*, each with one mailbox. A device can lose its slot in two ways. It
 // is *replaced* when a new device needs the slot, and may enrol again like any new device. It is
@@ -45,8 +47,9 @@ export interface DeviceRoster {
   /** When a device was last removed or signed out. */
   readonly removedAtMs?: number
   /**
-   * The devices whose mailbox may still hold what was stored for the device that they replaced.
-   * Another object has to delete that, which is repeated until it has succeeded.
+   * A device that replaces another inherits its slot's mailbox, which must be emptied first. That
+   * mailbox may be another Durable Object, so the call can fail. These are the new devices for
+   * which it has not succeeded yet, and is repeated.
    */
   readonly unclearedIds?: readonly string[]
 }
@@ -110,7 +113,9 @@ export function admitDevice(
     return { kind: 'refused', reason: 'token-stale' }
   }
 
-  // A device that comes back after it was replaced is evidently not a private window.
+  // A private browser window never returns with the same device id. So a device that comes back
+  // after it was replaced counts as regular at once, which makes it less likely to be replaced
+  // again.
   const isRegular = replacements.some(({ device }) => device.id === id)
   const newcomer = { id, name, loggedInAtMs, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
 
@@ -151,6 +156,7 @@ export function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string)
   return unclearedIds.filter((unclearedId) => unclearedId !== id)
 }
 
+/** Ranks a device for replacement. The one with the earliest time is replaced first. */
 function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
   return isRegular ? seenAtMs + REGULAR_ALLOWANCE_MS : seenAtMs
 }

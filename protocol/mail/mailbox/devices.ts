@@ -1,6 +1,6 @@
-// The devices of an identity. A device's index in the list is its slot, and each slot has its own
-// mailbox object. The mailbox in slot 0 stores the list, and handles requests that do not name a
-// device.
+// Types and helpers for the devices of an identity, and for the names of their mailboxes. A
+// device's index in the list is its slot, and each slot has its own mailbox object. The mailbox in
+// slot 0 stores the list, and handles requests that do not name a device.
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
@@ -62,7 +62,10 @@ export interface DeviceList {
   readonly version?: string
   /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
   readonly mailboxTags?: readonly string[]
-  /** True while a removed device may still have links, on which it could pose as another. */
+  /**
+   * True if senders must use mailboxes instead of links, because a removed device may still have
+   * open links on which it could pose as another device.
+   */
   readonly isMailOnly?: boolean
   /** True if a device has ever been removed or has signed out. */
   readonly hasRemovals?: boolean
@@ -83,8 +86,8 @@ export function activeDevices(all: readonly DeviceActivity[]): string[] {
 }
 
 /**
- * Browsers also name the browsers and systems that they derive from, so the more specific patterns
- * come first.
+ * A User-Agent header also names the browsers and systems that its own derive from. For example,
+ * Edge's includes "Chrome" and "Safari". The more specific patterns therefore come first.
  */
 const PROGRAMS = {
   Edge: /Edg/,

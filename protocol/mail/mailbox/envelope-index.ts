@@ -1,5 +1,6 @@
-// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only
-// metadata, and takes 2 MB for 10,000 envelopes.
+// The mailbox machine's in-memory index of its envelopes (stored messages), by id, and by priority
+// in the order of their sequence numbers (`seq`). It holds only each envelope's metadata, which is
+// called its *head*, and takes 2 MB for 10,000 envelopes.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { toMapKey } from '../../core/base/encoding.ts'

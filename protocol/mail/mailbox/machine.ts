@@ -1,5 +1,7 @@
-// Decides which envelopes a mailbox stores, when it pushes them to the owner, and when it deletes
-// them.
+// Decides which envelopes (encrypted messages) a mailbox stores, when it pushes them to the owner,
+// and when it deletes them. The host is the Durable Object in
+// durable-objects/mail/relay-mailbox.ts. It verifies that a sender may write before the machine
+// sees the request.
 //
 // A *put* is a sender's request to store an envelope. An envelope's *head* is its metadata, which
 // stays in memory. A *cursor* is a read position that the owner can pass back. It names the
@@ -52,8 +54,9 @@ import type {
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
 /**
- * How many envelopes an urgent one can overtake. The owner keeps a key for each that came from the
- * same sender, and could not decrypt those for which it had no room.
+ * How many envelopes an urgent one can overtake. When a sender's messages arrive out of order, the
+ * owner has to keep the decryption key of each one that was overtaken. It keeps at most
+ * `MAIL_SKIPPED_MAX` such keys, and could not decrypt the messages beyond that.
  */
 const OVERTAKEN_MAX = MAIL_SKIPPED_MAX / 2
 /**

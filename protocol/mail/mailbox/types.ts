@@ -30,7 +30,10 @@ export interface EnvelopeHead {
    */
   readonly source?: number | undefined
   readonly bytes: number
-  /** Tells the owner whether the envelope came before its sender's key was replaced. */
+  /**
+   * When the mailbox stored the envelope. If the sender's key has been replaced since, this shows
+   * the owner whether the envelope was sent before that.
+   */
   readonly storedAtMs: number
   readonly expiresAtMs: number
 }

@@ -1,5 +1,7 @@
-// Manages the keys with which devices acknowledge a stream. Each device gets its own key along with
-// the messages. A key can only confirm the messages that were sent with it, up to its `through`.
+// Manages the keys with which a recipient's devices authenticate their acknowledgements of a
+// *stream* (our numbered messages to that recipient at one priority). Each device gets its own key
+// along with the messages. A key can only confirm the messages that were sent with it, and its
+// `through` is the number of the last of those.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { DeviceProgress } from './device.ts'
@@ -39,9 +41,12 @@ export function findOrAddAckKey(
 }
 
 /**
- * Retires all keys when a device has left the list, because a stolen device may have learned the
- * keys of the others by posing as them. A retired key cannot confirm messages that are newer than
- * our last list, which may never have left this device.
+ * Retires all keys, so that new messages are sent with new ones. This is called when a device has
+ * left the recipient's device list, because a stolen device may have learned the keys of the others
+ * by posing as them.
+ *
+ * A retired key can still confirm the messages that its device has acknowledged, or that were added
+ * before we last checked the list. It cannot confirm newer ones, which may never have been sent.
  */
 export function retireAckKeys(
   stream: KeyedStream,
@@ -53,7 +58,8 @@ export function retireAckKeys(
     key.through = Math.min(key.through, Math.max(stream.listedThrough, acknowledged))
     key.isRetired = true
 
-    // If such a message did leave, the device needs it again with a key that can confirm it.
+    // If we did put a newer message into the device's mailbox, the retired key cannot confirm it.
+    // We therefore send it again, with a new key.
     const sentThrough = Math.max(device?.cursor.stored ?? 0, device?.put?.through ?? 0)
     if (sentThrough > key.through) {
       device?.rewind()

@@ -1,4 +1,6 @@
-// Tracks one stream's progress at one device, and chooses between its link and its mailbox.
+// Tracks how far one of a recipient's devices has got in a *stream* (our numbered messages to that
+// recipient at one priority). stream.ts reads this state to choose between the device's link and
+// its mailbox.
 //
 // Both paths begin after the last acknowledged message, and the receiver drops what it gets twice.
 // So either path can take over at any moment, without regard for what the other has in flight.
@@ -111,7 +113,11 @@ export class DeviceProgress {
     }
   }
 
-  /** Every message behind a gap makes the device report it, but one repetition answers them all. */
+  /**
+   * Handles the device's report that messages after number `after` are missing, by sending the
+   * unacknowledged ones again. The device repeats the report for every later message that it gets,
+   * so we ignore further reports of the same gap for a while.
+   */
   reportGap(after: number, nowMs: number): void {
     const isAnswered =
       this.#lastGap?.after === after && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
@@ -140,7 +146,10 @@ export class DeviceProgress {
     }
   }
 
-  /** `newest` is the stream's last message, up to which a refusal applies. */
+  /**
+   * Records the outcome of a put, and decides when the next one may start. `newest` is the stream's
+   * last message, up to which a refusal applies.
+   */
   putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
     if (outcome.kind === 'later' && !outcome.isAnswered) {
@@ -161,8 +170,9 @@ export class DeviceProgress {
       return
     }
 
-    // A refusal pauses the mailbox for long, and a temporary failure backs off. A changed device
-    // list is retried at once, unless the previous put has failed too.
+    // After a refusal we leave the mailbox alone for `REFUSED_RETRY_MS`, and after a temporary
+    // failure we back off exponentially. If the put failed because the device list has changed, we
+    // retry at once, unless the previous put has failed too.
     if (outcome.kind === 'refused') {
       this.refusal = { failure: outcome.failure, through: newest }
       this.retryAtMs = nowMs + REFUSED_RETRY_MS

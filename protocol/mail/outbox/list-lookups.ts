@@ -1,5 +1,6 @@
-// Paces a stream's requests for the list of its recipient's devices. A failed lookup is retried
-// with backoff, an empty answer is polled a few times, and a good list is refreshed less and less.
+// Before the outbox can mail a recipient, it must look up the recipient's devices at the edge. This
+// file decides when a stream (stream.ts) makes those lookups. A failed lookup is retried with
+// backoff, an empty list is polled a few times, and a valid list is refreshed at growing intervals.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'

@@ -1,8 +1,10 @@
 // The sender's half of the mail protocol. It keeps each message until the recipient's devices have
 // acknowledged it, and decides when to send it, to which device, and over which path.
 //
-// The host (client/mail/outbox.ts) has the plaintext and the sessions. This file holds what the
-// streams (stream.ts) share: space, requests, links, and reading our own mailbox before an expiry.
+// The host (client/mail/outbox.ts) has the plaintext and the sessions. Most of the work is done by
+// the streams (stream.ts). This file passes each input to the streams that it concerns, and manages
+// what they share: the size limits, the limit on requests in flight, the open links, and catching
+// up.
 //
 // Invariants
 // 1. Unless it is cancelled, each message is reported as `delivered`, `failed` or `expired`.
@@ -11,7 +13,8 @@
 // 4. A message that a mailbox has accepted never goes to another identity.
 //
 // A *stream* is the numbered messages to one identity at one priority. To *catch up* is to read the
-// acknowledgements that are waiting in our own mailbox.
+// acknowledgements that are waiting in our own mailbox. We do that before we report a message as
+// expired, because it may have been delivered while we were offline.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -40,7 +43,10 @@ export const OUTBOX_MESSAGES_MAX = 50_000
 export const OUTBOX_BYTES_MAX = 256 * MIB
 /** Maximum number of requests in flight, which leaves some connections free for the page. */
 const OUTBOX_REQUESTS_MAX = 4
-/** More messages than a client can send in a millisecond. */
+/**
+ * Message numbers start at the current time in milliseconds, multiplied by this factor (see
+ * `#add`). It is more than a client can send in a millisecond, so no number is used twice.
+ */
 const NUMBERS_PER_MS = 1_000
 
 export const FULL: Failure = {
@@ -151,7 +157,9 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return this.#effects
   }
 
-  /** Returns the streams that need a review. */
+  /**
+   * Applies an input, and returns the streams that it may have changed, for `receive` to review.
+   */
   #apply(input: OutboxInput, nowMs: number): readonly OutboxStream[] {
     switch (input.kind) {
       case 'add':
@@ -195,7 +203,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'listed':
       case 'putEnded':
       case 'acknowledged': {
-        // The other two inputs end a request that `#startRequest` has counted.
+        // `listed` and `putEnded` each end a request that `#startRequest` has counted.
         if (input.kind !== 'acknowledged') {
           this.#requestsInFlight -= 1
         }

@@ -1,4 +1,6 @@
-// Chooses the messages of a stream that go to a device in the next batch.
+// Chooses the messages of a stream (our numbered messages to one recipient at one priority) that go
+// to one of the recipient's devices in the next batch. stream.ts calls this both for a link and for
+// a *put*, which is a request that stores messages in the device's mailbox.
 //
 // Each chosen message names its *predecessors*: the earlier messages that the device still lacks.
 // The receiver holds the message back until those have arrived or expired.
@@ -44,7 +46,8 @@ export function selectMessages(
   { to, listedThrough }: Pick<StreamRecord, 'to' | 'listedThrough'>,
   { cursor, start, window, dateMs }: SelectionRequest,
 ): SelectedMessage[] {
-  // The recipient's own id stands for the device on which a signed-out user logs in next.
+  // A user who has signed out everywhere has no devices. The stream then has a placeholder with the
+  // recipient's own id, which stands for the device on which the user logs in next.
   const isForNextLogin = cursor.id === to
   const selected: SelectedMessage[] = []
   const predecessors: Predecessor[] = []
@@ -86,7 +89,9 @@ function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
     predecessors.pop()
   }
 
-  // Merging two entries can make the receiver wait for too long, but never breaks the order.
+  // If the list is full, its last entry is merged with the new one, keeping the later expiry and
+  // the higher number. The receiver may then wait longer than necessary, but never breaks the
+  // order.
   const merged = predecessors.length === MAIL_PREDECESSORS_MAX ? predecessors.pop() : undefined
   predecessors.push(merged === undefined ? added : { ...merged, number: added.number })
 }

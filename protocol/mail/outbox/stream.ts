@@ -1,7 +1,8 @@
 // One stream of the outbox: the numbered messages to one identity at one priority.
 //
-// Inputs only record facts, such as how far a device has got. `review` then derives each message's
-// outcome from those facts, and `advance` starts whatever work is due.
+// The outbox machine (machine.ts) drives it in three steps. `receive` records facts, such as how
+// far a device has got. `review` then derives each message's outcome from those facts, and
+// `advance` starts whatever work is due.
 //
 // The recipient may have several devices, which the edge lists. Each device gets the messages over
 // a *link* (a live connection) if it has one, and otherwise by a *put* into its mailbox. A field
@@ -45,14 +46,18 @@ import {
 const READ_WAIT_MS = MAIL_TTL_MS
 
 /**
- * How often the unacknowledged messages may be put from the start, into any of the mailboxes. The
- * sender pays for that, while the recipient can claim a gap, a broken session or a new device at
- * will. A backlog below `SMALL_BACKLOG_BYTES` counts in proportion to its size.
+ * Limits how often we *start over*, which means putting all unacknowledged messages into a mailbox
+ * again. A recipient can cause that at will, by claiming a gap, a broken session or a new device,
+ * and the sender pays for the storage. All devices share this limit. A backlog below
+ * `SMALL_BACKLOG_BYTES` counts in proportion to its size.
  */
 const START_OVER_RATE: Rate = { burst: 2 * MAIL_DEVICES_MAX, perSecond: 1_000 / (6 * HOUR_MS) }
 const SMALL_BACKLOG_BYTES = 64 * KIB
 
-/** How often greetings on existing links may make us send a window of messages again. */
+/**
+ * A device announces itself on a link with a *greeting*, which makes us resend its unacknowledged
+ * messages. This limits how often it can repeat that on an existing link.
+ */
 const GREETING_RATE: Rate = { burst: 4 * MAIL_DEVICES_MAX, perSecond: 0.1 }
 
 const AT_ONCE = Number.NEGATIVE_INFINITY
@@ -192,6 +197,8 @@ export class OutboxStream {
   review(nowMs: number, caughtUpAtMs: number): void {
     const dateMs = this.#context.dateMs(nowMs)
     const acknowledged = [...this.#devices.values()].map(({ cursor }) => cursor.acknowledged)
+    // Every device has the messages up to `completeThrough`. It stops at `listedThrough`, because a
+    // newer message may also be meant for a device that we have not heard of yet.
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
     const transmittedThrough = lastTransmitted(this.record)
 
@@ -234,6 +241,7 @@ export class OutboxStream {
   /** Starts the transmissions and lookups that are due, and works out when to wake next. */
   advance(nowMs: number): void {
     const dateMs = this.#context.dateMs(nowMs)
+    // Subtracting this offset converts a date to the machine's own time.
     const offsetMs = dateMs - nowMs
     const devices = [...this.#devices.values()]
 
@@ -293,7 +301,8 @@ export class OutboxStream {
       return AT_ONCE
     }
 
-    // A put checks the list too.
+    // A put in flight makes a lookup unnecessary, because the edge refuses it if our list is
+    // outdated.
     if ([...this.#devices.values()].some((device) => device.put !== undefined)) {
       return NEVER
     }
@@ -312,7 +321,8 @@ export class OutboxStream {
     const isEmpty = listing.devices.length === 0
     const isSignedOut = isEmpty && listing.hadDevices
 
-    // The recipient's own id stands for the device on which a signed-out user logs in next.
+    // A user who has signed out everywhere has no devices. We add a placeholder with the
+    // recipient's own id, which stands for the device on which the user logs in next.
     this.#setDevices(isSignedOut ? [this.record.to] : listing.devices, listing.hadDevices)
     this.#confirmList(through, nowMs)
 
@@ -355,7 +365,10 @@ export class OutboxStream {
     }
   }
 
-  /** A new device gets what no other has confirmed, and whatever is newer than our last list. */
+  /**
+   * Starts tracking a device. It is sent the messages that no other device has confirmed, and those
+   * that were added since we last checked the device list. Earlier ones count as acknowledged.
+   */
   #addDevice(id: PeerId): DeviceProgress {
     const unconfirmed = [...this.messages.values()].find((message) => !isConfirmed(message))
     const confirmedThrough = unconfirmed === undefined ? Infinity : unconfirmed.number - 1
@@ -494,7 +507,8 @@ export class OutboxStream {
       this.#confirmList(device.put.newest, nowMs)
     }
 
-    // Another device may have taken the place of one that refuses us.
+    // Unless the refusal was for lack of space, the device may have been replaced by another, so we
+    // look up the list again.
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
     this.#lookups.isStale ||= mayBeGone || outcome.kind === 'devicesChanged'
@@ -530,6 +544,8 @@ export class OutboxStream {
       }
 
       const fate = findFate(runs, message.number)
+      // `fate` is what became of the message at the device. `skipped` confirms nothing, and a fate
+      // that equals the message's state has already been reported.
       const isNews = fate !== 'skipped' && fate !== message.state
       if (isNews) {
         this.#reportFate(message, fate, via)

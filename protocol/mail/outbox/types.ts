@@ -53,13 +53,19 @@ export function hasPlaintext({ bytes }: OutboxMessage): boolean {
 
 /** How far a stream has got at one device. Both numbers are cumulative. */
 export interface DeviceCursor {
-  /** The recipient's own id stands for the device on which a signed-out user logs in next. */
+  /**
+   * The device's id. For a user who has signed out everywhere, it is the recipient's own id, which
+   * stands for the device on which the user logs in next.
+   */
   readonly id: PeerId
   /** The last message that the device's mailbox has accepted. */
   stored: number
   /** The last message that the device itself has acknowledged. */
   acknowledged: number
-  /** The date on which the mailbox deletes an envelope whose message has not expired yet. */
+  /**
+   * Set if the mailbox will delete a stored envelope before its message expires. On this date we
+   * put the unacknowledged messages again.
+   */
   repeatAtMs: number | undefined
 }
 
@@ -94,7 +100,10 @@ export interface StreamRecord {
 export interface Listing {
   readonly devices: readonly PeerId[]
   readonly version: string
-  /** Tells a user who has signed out from one whose first mailbox may be about to open. */
+  /**
+   * Explains an empty list: true if the user has signed out everywhere, and false if its first
+   * mailbox may be about to open.
+   */
   readonly hadDevices: boolean
 }
 

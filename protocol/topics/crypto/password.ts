@@ -1,5 +1,6 @@
-// Derives two things from a topic's password: the tag that locates its relay, and the key that
-// encrypts message bodies.
+// Derives two things from a topic's password: a *tag*, which is part of the name of the topic's
+// Durable Object so that each password leads to a separate topic, and the key that encrypts message
+// bodies.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'

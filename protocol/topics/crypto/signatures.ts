@@ -33,8 +33,9 @@ import {
 } from '../message.ts'
 
 /**
- * The values that a relay derives from the edge's secret: the key with which it endorses
- * publishers, and the names of groups.
+ * The values that a topic's relay (its Durable Object) derives from the edge's secret: the key with
+ * which it endorses publishers, and the names of *groups*, which are the hidden rooms in which
+ * subscribers find their neighbours.
  */
 export interface RelayKeys {
   readonly edgeKey: Ed25519Key

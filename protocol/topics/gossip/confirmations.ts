@@ -1,7 +1,10 @@
 // Implements the `confirmations` option of `send`. The publisher asks its neighbours whether they
-// have a message, until enough different peers have said so. It has to ask, because announcements
-// skip the neighbour that supplied a message, and light peers make none. The question also
-// announces the message, so a neighbour that lacks it fetches it from the publisher.
+// have a message, until enough different peers have said so.
+//
+// Neighbours (subscribers with a direct link) normally announce the ids of their messages, but that
+// is not enough here: a subscriber does not announce a message to the neighbour that it came from,
+// and devices such as phones announce nothing. The question also serves as an announcement, so a
+// neighbour that lacks the message fetches it from the publisher.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'

@@ -1,19 +1,20 @@
 // Decides when a subscriber must tell its application that messages may have been lost. There are
 // two sources of evidence.
 //
-// The first source is the relay. A socket delivers in order, so each message or pong proves that we
-// have received everything the relay wrote before it. After a reconnect we request a replay from
-// that point, and the relay answers `missed` if its log does not reach back that far. The relay
-// also sends `missed` when it withholds a message from us, or when it learns that messages from
-// another relay object were lost. This covers every message whose `send` resolved, because only the
-// relay confirms messages.
+// The first source is the *relay*, the Durable Object that distributes the topic. A socket delivers
+// in order, so each message or pong proves that we have received everything the relay wrote before
+// it. After a reconnect we request a replay from that point, and the relay answers `missed` if its
+// log does not reach back that far. The relay also sends `missed` when it withholds a message from
+// us, or when it learns that messages from another relay object were lost. This covers every
+// message whose `send` resolved, because only the relay confirms messages.
 //
 // The second source is the publishers. Each message contains the id of its publisher's previous
 // reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
 // and the neighbours some time to fill a gap before we report it.
 //
 // Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other
-// times are on the local clock.
+// times are on the local clock. The *welcome* is the relay's first frame on each socket, and
+// *neighbours* are the subscribers to which we have direct links.
 
 import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
@@ -107,7 +108,9 @@ export class Continuity {
       return this.replayed(nowMs)
     }
 
-    // If our clock has jumped ahead, the last ping may have been timestamped in the future.
+    // An answered ping proves that we had everything up to the time at which we sent it. If this
+    // welcome has set our estimate of the edge's clock back, that time was too late by the same
+    // amount, so we correct it.
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relayState = 'replaying'

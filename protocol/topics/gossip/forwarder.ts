@@ -1,7 +1,8 @@
-// Offers messages to a subscriber's neighbours. Most neighbours get every message from the relay,
-// so they are only told its id, in a batch called a *heartbeat*. The whole message is pushed to
-// neighbours that have asked for that (`wantsBodies`), and to all of them if it is *unrelayed*,
-// which means that the relay may not distribute it.
+// Offers the messages that a subscriber has received to its *neighbours*, the subscribers to which
+// it has direct links. Most neighbours get every message from the *relay* (the Durable Object that
+// distributes the topic), so they are only told its id, in a batch called a *heartbeat*. The whole
+// message is pushed to neighbours that have asked for that (`wantsBodies`), and to all of them if
+// it is *unrelayed*, which means that the relay might not have received it.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'

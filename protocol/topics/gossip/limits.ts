@@ -1,4 +1,7 @@
 // The settings of gossip between subscribers, and the limits that the gossip modules share.
+//
+// A topic's messages normally come from its *relay*, a Durable Object. Gossip lets a subscriber
+// fetch lost ones from its *neighbours*, the subscribers to which it has direct links.
 
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 

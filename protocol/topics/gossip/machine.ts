@@ -1,12 +1,17 @@
-// The state machine of one subscriber. Normally the relay delivers every message. Neighbours also
-// announce the ids of their messages to each other, so that they can fetch whatever the relay
-// failed to deliver.
+// The state machine of one subscriber of a topic, hosted by client/topics/subscription.ts. Normally
+// the relay delivers every message. Neighbours also announce the ids of their messages to each
+// other, so that they can fetch whatever the relay failed to deliver.
 //
 // The *relay* is the Durable Object that distributes the topic, and *neighbours* are the
 // subscribers to which we have direct links. A message is verified with its publisher's key, which
 // travels separately. The host does the cryptography: we emit `check`, and it answers with
 // `checked`.
 //
+// This file handles incoming frames, and delegates the rest. outbox.ts sends our own messages, and
+// forwarder.ts passes on those of others. wants.ts requests what we lack, publisher-keys.ts holds
+// messages until their key arrives, and store.ts remembers what we have seen.
+//
+// Invariants
 // 1. A message is delivered at most once, after the host has verified it. The first copy wins.
 // 2. Only verified messages are announced or forwarded.
 // 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages.
@@ -17,7 +22,7 @@
 //    continuity.ts explains how losses are detected.
 //
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's
-// clock, which we learn from each welcome.
+// clock, which we learn from the *welcome*, the relay's first frame on each socket.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -310,8 +315,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
     this.#emit({ kind: 'drop', reason: 'stale' })
 
-    // Our estimate of the edge's clock may be wrong. Reconnecting corrects the estimate and makes
-    // the relay replay the message, so we reconnect unless a replay is already running.
+    // The relay has accepted a timestamp that we find implausible, so our estimate of the edge's
+    // clock may be wrong. Reconnecting corrects the estimate and makes the relay replay the
+    // message, so we reconnect unless a replay is already running.
     if (!this.#continuity.isLive) {
       return
     }
@@ -320,7 +326,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#emit({ kind: 'reconnect' })
   }
 
-  /** When the edge's key changes, what the old key endorsed no longer counts. */
+  /**
+   * An edge that requires tokens endorses each publisher key with its own key. If that has changed,
+   * we forget the cached publisher keys so that they are verified again. We keep only those of our
+   * own pending messages.
+   */
   #setEdgeKey(edgeKey: Uint8Array): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
@@ -470,8 +480,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   ): void {
     const { id } = message
 
-    // Duplicates are not verified, so a duplicate must match our copy byte for byte to count in the
-    // neighbour's favour.
+    // Answering our request improves the neighbour's score. We do not verify duplicates, so a
+    // neighbour could earn that with any bytes under a known id. We therefore ignore a duplicate
+    // unless it matches our copy exactly.
     const known = this.#store.get(id)
     if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) {
       return
@@ -610,7 +621,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const { id } = message
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
 
-    // A repair is a message that the relay should have delivered before any neighbour did.
+    // A *repair* is a message that a neighbour delivered although the relay should have been first.
+    // If the relay has not delivered it too within `gapMs`, we conclude that it is losing messages.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && this.#clock.isSinceConnection(id, nowMs)) {
       this.#relayDeadlines.set(id, nowMs + this.#settings.gapMs)

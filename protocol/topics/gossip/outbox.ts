@@ -1,11 +1,13 @@
-// Holds our own messages until the relay has confirmed them. Only the relay can confirm a message,
-// because only the relay knows every subscriber and can notify each of them of a loss. A
-// confirmation from neighbours would be worthless if they all left before reaching the relay.
+// Holds the messages that this subscriber publishes until the *relay* (the Durable Object that
+// distributes the topic) has confirmed them. Only the relay can confirm a message, because only the
+// relay knows every subscriber and can notify each of them of a loss. A confirmation from
+// neighbours would be worthless if they all left before reaching the relay.
 //
-// Direct links speed up delivery, and keep it working without the relay. In a small topic, all
-// neighbours receive each message immediately. In a topic of any size, we flood a message if it is
-// critical, if the relay does not answer, or if no neighbour announces it. Flooding sends all
-// neighbours an `unrelayed` frame, which asks them to forward the message.
+// Direct links to other subscribers, our *neighbours*, speed up delivery, and keep it working
+// without the relay. In a small topic, all neighbours receive each message immediately. In a topic
+// of any size, we flood a message if it is critical, if the relay does not answer, or if no
+// neighbour announces it. Flooding sends all neighbours an `unrelayed` frame, which asks them to
+// forward the message.
 //
 // An *echo* is a neighbour's announcement of our own message, which shows that the relay has
 // distributed it. A *publisher key* is the short-lived record with which a peer's messages are
@@ -122,8 +124,9 @@ export class Outbox {
     this.#entries.set(message.id, entry)
     this.#sendToRelay([message])
 
-    // The first message under a new key goes only to the relay, which decides whether we may
-    // publish.
+    // We send over the direct links at once if the relay is down or the message is critical. We
+    // also do so in a small topic, but only after the relay has accepted a message with this key,
+    // because the relay decides whether we may publish.
     const isKeyAccepted = message.session === this.#acceptedSession
 
     if (!this.isConnected || message.priority === 'critical') {
@@ -208,7 +211,8 @@ export class Outbox {
       return
     }
 
-    // If the date looks right to us, our estimate of the edge's clock is wrong.
+    // The relay has refused the timestamp. If it looks valid to us, our estimate of the edge's
+    // clock must be wrong, and reconnecting corrects that.
     const edgeMs = this.#ports.edgeTime(nowMs)
     if (isRelayable(messageTimeMs(id, edgeMs), edgeMs)) {
       this.#ports.emit({ kind: 'reconnect' })
@@ -250,7 +254,9 @@ export class Outbox {
     this.#entriesDueAtMs = NEVER
 
     for (const [id, entry] of this.#entries) {
-      // An entry is first due when it needs the direct links, and then when it expires.
+      // An entry becomes due twice. The first time, the relay's confirmation or the echo may be
+      // overdue, and `#fallBackOnLinks` returns a later expiry time. The second time, that expiry
+      // has passed, and we delete the entry.
       const dueAtMs = entry.dueAtMs <= nowMs ? this.#fallBackOnLinks(entry) : entry.dueAtMs
       if (dueAtMs > nowMs) {
         this.#schedule(entry, dueAtMs)

@@ -1,6 +1,7 @@
-// Tests a subscriber's neighbours from time to time, by requesting a message that it already has.
-// While the relay works, we need nothing from them, and would otherwise not notice that they drop
-// messages until an outage.
+// Tests a subscriber's *neighbours* (the subscribers to which it has direct links) from time to
+// time, by requesting a message that it already has. While the topic's Durable Object delivers
+// every message, we need nothing from our neighbours. Without these probes, we would discover one
+// that drops messages only during an outage.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'

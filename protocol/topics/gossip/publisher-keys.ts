@@ -2,8 +2,9 @@
 // is larger than a typical message, so it is not sent with each one. Instead, we request it from
 // whoever sent us a message with an unknown key.
 //
-// A key is identified by its *session*, which each message names. A message's source is either the
-// relay or a neighbour.
+// A key is identified by its *session*, which each message names. A message's *source* is either
+// the relay (the Durable Object that distributes the topic) or a neighbour (a subscriber to which
+// we have a direct link).
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -43,7 +44,7 @@ export class PublisherKeys {
    * first.
    */
   readonly #held = new Map<string, HeldMessages>()
-  /** For each source, the total `messageCost` its waiting messages. */
+  /** For each source, the total `messageCost` of its waiting messages. */
   readonly #heldCost = new Map<string, number>()
 
   constructor(wants: Wants, emit: Emit) {
@@ -60,7 +61,10 @@ export class PublisherKeys {
     return this.#held.get(session)?.arrivals.some(({ from }) => from === source) ?? false
   }
 
-  /** Only the relay may replace a known key, which it does when it adds the edge's endorsement. */
+  /**
+   * Asks the host to verify a key that has arrived. A key that we already know is ignored, unless
+   * the relay sends a different version, which it does when it has added the edge's endorsement.
+   */
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)
     if (known !== undefined) {
@@ -161,7 +165,8 @@ export class PublisherKeys {
 
     for (const { from, message } of arrivals) {
       const cost = (this.#heldCost.get(from) ?? 0) - messageCost(message)
-      // Costs are fractions, so what remains of the last one is only close to zero.
+      // Rounding errors can leave a tiny remainder after the last message. Each message costs at
+      // least 1, so anything below 0.5 means that none is left.
       if (cost < 0.5) {
         this.#heldCost.delete(from)
       } else {

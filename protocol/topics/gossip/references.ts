@@ -1,4 +1,5 @@
-// Follows the two ids by which a verified message can refer to others.
+// A topic's message can refer to two other messages by their ids. The gossip machine (machine.ts)
+// passes each verified message to this class, which uses those ids to detect gaps and duplicates.
 //
 // The *predecessor* is its publisher's previous reliable message. If we have not seen that one,
 // there is a gap. The *original* id is present if the publisher had to sign the message again with
@@ -31,8 +32,8 @@ interface Ports {
 export class References {
   readonly #ports: Ports
   /**
-   * The original ids of redated messages. Each entry includes the publisher, who could otherwise
-   * suppress the messages of others.
+   * The original ids of redated messages, each prefixed with the publisher's peer id. Without that
+   * prefix, a publisher could suppress somebody else's message by naming it as its own original.
    */
   readonly #redatedIds = new BoundedMap<string, true>(REDATED_IDS_MAX)
 

@@ -50,7 +50,10 @@ export class MessageStore {
     return upToMs !== undefined && messageTimeMs(id, upToMs) <= upToMs
   }
 
-  /** Unlike `has`, this is false for an id that only lies below a high-water mark. */
+  /**
+   * Returns true only if we know that we have seen the message. `has` is also true for any id below
+   * a high-water mark, which we may or may not have seen.
+   */
   hasCertainly(id: string): boolean {
     const upToMs = this.#forgottenUpToMs.get(messageSession(id))
     return this.#seen.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)

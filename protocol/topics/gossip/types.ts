@@ -18,7 +18,7 @@ export interface Check {
   readonly from: string
   readonly publisherKey: PublisherKey
   readonly message?: TopicMessage
-  /** True if the relay may not distribute this message, so that we should forward it. */
+  /** True if the relay might not distribute this message, so that we should forward it. */
   readonly isUnrelayed?: boolean
 }
 

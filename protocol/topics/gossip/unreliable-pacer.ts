@@ -1,5 +1,6 @@
-// Slows down our unreliable messages while the topic is at its rate limit, because the edge bills
-// the messages that it refuses too.
+// When a topic is at its rate limit, the edge refuses unreliable messages first, but a refused
+// message still costs it a billed request. The outbox (outbox.ts) therefore passes our unreliable
+// messages through this pacer, which slows them down after a refusal.
 //
 // Each refusal halves our rate, which then grows back. A faster publisher is refused more often, so
 // all publishers tend towards the same rate. Only the newest message waits for its turn, so that

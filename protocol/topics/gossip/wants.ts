@@ -1,8 +1,9 @@
-// Tracks the messages and publisher keys that neighbours have announced and we still lack. It
-// requests each from one neighbour at a time, and reports which neighbours deliver what they
-// announced.
+// Tracks the messages and publisher keys that our *neighbours* (the subscribers of a topic to which
+// we have direct links) have announced, and that we still lack. It requests each from one neighbour
+// at a time, and reports which neighbours deliver what they announced.
 //
-// An `id` here is either a message id, or the session id of a publisher key.
+// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
+// *session* is that key's id. An `id` here is either a message id or a session.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'

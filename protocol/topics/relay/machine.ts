@@ -1,9 +1,11 @@
-// The state machine of one relay object. It admits messages, forwards them to other objects of the
-// topic's tree (see tree.ts), and writes them to its subscribers' sockets.
+// The state machine of one *relay object*, a Durable Object that distributes a topic's messages
+// (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to other objects of
+// the topic's tree (see tree.ts), and writes them to its subscribers' sockets.
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified. The *log*
 // (replay-log.ts) holds recent messages for subscribers that reconnect. An *attachment* is the data
-// that Cloudflare keeps with a socket while the object hibernates.
+// that Cloudflare keeps with a socket while the object hibernates. Each object stores at most one
+// database *row*, which holds its place in the tree. A *flush* sends the queued messages on.
 //
 // 1. An object forwards a message once, and only after this object or another has verified its
 //    signature.
@@ -132,7 +134,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       unreadBytes,
       (effect) => this.#effects.push(effect),
       ({ publisherKey }) => {
-        // The subscriber's publisher key must move to the attachment that holds the log.
+        // A subscriber has left, and its socket's attachment is gone. Logged messages may still
+        // need its publisher key, so we save the log again, which stores that key alongside it.
         this.#savedLog.isOutdated ||= publisherKey !== undefined
       },
     )
@@ -197,8 +200,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#hasCrashed = false
     this.#handle(input, nowMs)
 
-    // The first flush after hibernation calls the neighbouring objects, so a sweep that changes
-    // nothing would wake the whole tree.
+    // A `sweep` frame only wakes us to remove silent sockets. If it has changed nothing, we skip
+    // the flush, because the first flush after hibernation calls the adjacent objects, and would so
+    // wake the whole tree.
     const isIdleSweep =
       input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
     const isPaused = this.#queue.length > 0 && nowMs < this.#pausedUntilMs
@@ -298,7 +302,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       node = tree.regionFor(region, home, isCrowded)
     }
 
-    // A region that gets its own object takes its subscribers along.
+    // If this region is just getting an object of its own, we disconnect our subscribers from that
+    // region, so that they reconnect there.
     const startsNewRegion = node === region && !tree.regions.includes(region)
     if (startsNewRegion) {
       this.#disconnectSubscribers(region)
@@ -351,8 +356,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Every message passes through the root, but not through a child without subscribers. The log of
-   * such a child therefore counts as incomplete.
+   * Updates the time since which our log has every message. All messages pass through the root, but
+   * they bypass a child that has no subscribers, so the log of such a child counts as incomplete.
    */
   #updateCompleteness(nowMs: number): void {
     const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
@@ -464,6 +469,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
 
     const known = this.#publisherKeys.get(session)
+    // A read-only subscriber may only submit the messages of others. Without the publisher key, we
+    // cannot tell whose message this is, so we refuse it too.
     const mayBeOwn = known === undefined || known.publisherKey.peer === subscriber.peer
     if (!maySend && mayBeOwn) {
       return refuse('not-allowed')
@@ -474,8 +481,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
     }
 
-    // Check the timestamp before requesting the key. A closed edge never accepts the key of a
-    // publisher whose clock is ahead, so that publisher must be told that its message is stale.
+    // Check the timestamp before requesting the key. An edge that requires tokens never accepts the
+    // key of a publisher whose clock is ahead, so that publisher must be told that its message is
+    // stale.
     const timeMs = messageTimeMs(id, nowMs)
     if (!isRelayable(timeMs, nowMs)) {
       return refuse('stale')

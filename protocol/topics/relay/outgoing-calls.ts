@@ -1,5 +1,6 @@
-// Makes a relay object's calls to the other objects of its topic. A call carries messages, and
-// always the subscriber counts.
+// A large topic is served by a tree of Durable Objects, called *relay objects* (tree.ts). This file
+// makes one object's calls to the others, whenever its machine (machine.ts) flushes its queue. A
+// call carries any messages for the other object, and always the subscriber counts (a *tally*).
 //
 // If a call with reliable messages fails, the subscribers behind that object have missed them. We
 // then keep trying to send it a *loss notice*, which makes it tell them so.

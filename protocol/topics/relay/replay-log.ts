@@ -1,10 +1,10 @@
-// The recent messages of a relay object, for subscribers that reconnect. The log also tracks how
-// far back it is complete, so that the object can tell a subscriber whether a replay covers its
-// whole absence.
+// The recent messages of a relay object (a Durable Object that distributes a topic), which it
+// replays to subscribers that reconnect. The log also tracks how far back it is complete, so that
+// the object can tell a subscriber whether a replay covers its whole absence.
 //
 // The log lives in memory, because a storage write for each message would cost more than relaying
-// it. A small snapshot of the log is saved on a socket's attachment to survive hibernation. A new
-// child object is sent a full snapshot.
+// it. A small snapshot of the log is saved with one of the sockets, so that it survives hibernation
+// (saved-log.ts). A new child object is sent a full snapshot.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'

@@ -1,6 +1,7 @@
-// Lets the newest part of a relay object's replay log survive hibernation. The log is saved in the
-// *attachment* of one socket, which Cloudflare keeps while the object sleeps. Unlike a write to
-// storage, that costs nothing.
+// A topic's Durable Object keeps its recent messages in memory (replay-log.ts), and loses them when
+// it hibernates. This file saves the newest part of that log, and the publishers' keys that are
+// needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
+// while the object sleeps. Unlike a write to storage, that costs nothing.
 
 import type { BoundedMap } from '../../core/base/bounded-map.ts'
 import type { PublisherKey } from '../message.ts'

@@ -1,5 +1,6 @@
-// The sockets of a relay object. A slow reader first loses its low-priority messages, and is
-// eventually disconnected.
+// Tracks the subscribers' sockets of a relay object (a Durable Object that distributes a topic),
+// and writes frames to them. If a subscriber reads too slowly, its socket's send buffer grows. We
+// then skip its low-priority and unreliable messages, and eventually disconnect it.
 
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'

@@ -1,12 +1,12 @@
-// One relay object's view of the tree: its parent and children, how many subscribers are behind
-// each, and where a new subscriber or a message goes next.
+// One Durable Object can serve only so many sockets, so a large topic is distributed by a tree of
+// them, called *relay objects*. This is one object's view of that tree: its parent and children,
+// how many subscribers are behind each, and where a new subscriber or a message goes next.
 //
 // Regions are children of the root. Subscriber counts are exchanged only between parents and
 // children. Messages also go directly from region to region, because a detour through the root
 // could cross an ocean twice.
 //
-// A *node* is the name of a relay object (../address.ts). The Durable Objects of a topic form a
-// tree, because one object can serve only so many sockets.
+// A *node* is the name of a relay object (../address.ts).
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
@@ -260,8 +260,8 @@ export class Tree {
   }
 
   /**
-   * Returns the first child with spare capacity. Each level is filled before the next, so the tree
-   * stays flat.
+   * Returns the first child whose subtree has spare capacity. Each level is filled before the next,
+   * so the tree stays flat.
    */
   childWithCapacity(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
@@ -272,7 +272,8 @@ export class Tree {
     const unused = names.filter((name) => !this.#children.has(name))
     const candidates = [...existing, ...unused]
 
-    // Each round allows the children's subtrees to be one level deeper.
+    // `objects` is the size of a full subtree with one level, then two, and so on (1, 7, 43). We
+    // allow another level only if all children are full at the current depth.
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
       const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
       const child = candidates.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
