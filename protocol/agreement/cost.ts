@@ -1,5 +1,7 @@
-// The storage cost of an agreement's messages (see protocol/core/edge/budget/machine.ts). A
-// proposal pays for its whole decision up front, so votes never have to draw on the budget.
+// Estimates what an agreement's messages cost to store, so that the edge can charge them to its
+// storage budget (see protocol/core/edge/budget/machine.ts). An agreement is a log of decisions on
+// which a room's members vote. A proposal is charged for its whole decision up front, so the votes
+// that follow never have to draw on the budget.
 
 import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'

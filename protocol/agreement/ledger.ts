@@ -13,8 +13,8 @@ import { OPEN_PROPOSALS_MAX } from './limits.ts'
 import type { Vertex } from './types.ts'
 
 /**
- * Names the device that generated an identity. It holds the vote of a member whose devices were
- * unknown when it was listed.
+ * A member votes from one device at a time. This name stands for the device that generated the
+ * member's identity, which holds the vote if the member list names no device for it.
  */
 export const ORIGINAL_DEVICE = 'A'.repeat(22)
 
@@ -24,7 +24,10 @@ export class Epoch {
   readonly id: string
   /** Sorted by peer id. */
   readonly members: readonly string[]
-  /** The members who propose and vote, sorted by peer id. The others can only append to DAGs. */
+  /**
+   * The members who propose and vote, sorted by peer id. The other members can only append changes
+   * to the DAGs that are built on this agreement (see protocol/dag).
+   */
   readonly validators: readonly string[]
   /** False if the list names no validators, so that every member is one. */
   readonly namesValidators: boolean
@@ -270,8 +273,11 @@ export class Ledger {
   }
 
   /**
-   * A new list must not move the votes of the members who stay. A move that its proposer has not
-   * seen overrides the list. If it were a conflict instead, one member could veto every list by
+   * Returns true if a proposed member list would move the vote of a current validator to another
+   * device, which only that validator may do.
+   *
+   * The list may also differ because the validator moved its vote after the list was proposed. That
+   * does not count, and the move overrides the list. Otherwise one member could veto every list by
    * moving its vote.
    */
   #movesVotes(list: Vertex): boolean {
@@ -287,7 +293,10 @@ export class Ledger {
     return false
   }
 
-  /** The first list is exempt from the limit, because it only replaces the edge. */
+  /**
+   * Returns true if the list adds and removes few enough members. The first list is exempt, because
+   * until then the edge is the only member.
+   */
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
     const remaining = next.filter((peer) => this.epoch.isValidator(peer)).length

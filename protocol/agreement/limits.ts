@@ -1,4 +1,5 @@
-// The limits and timeouts of agreements.
+// The limits and timeouts of agreements. An agreement is a log of decisions on which a room's
+// members vote. A *vertex* is a signed proposal, and a *validator* is a member who may vote.
 
 import { KIB, MIB } from '../core/base/units.ts'
 

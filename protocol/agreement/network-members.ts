@@ -1,4 +1,6 @@
-// Chooses the members that the edge proposes for a network's agreement.
+// Chooses the members of a network-wide agreement. In such an agreement the edge proposes the
+// member list, and picks the peers that have been connected the longest. Limits per user and per
+// address block keep one party from taking over the vote.
 
 import { changesMax } from './ledger.ts'
 import { VALIDATORS_MAX } from './limits.ts'

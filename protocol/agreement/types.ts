@@ -1,5 +1,7 @@
-// The messages of an agreement. Hosts verify all signatures before passing a message to a machine,
-// and sign ballots at the machine's request.
+// The messages of an agreement, which is a numbered log of decisions on which a room's voting
+// members (*validators*) agree. The state machines in log/ and member/ do no cryptography. The code
+// that runs them verifies all signatures before passing a message in, and signs ballots at their
+// request.
 
 /** A signed proposal. */
 export interface Vertex {

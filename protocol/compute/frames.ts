@@ -1,5 +1,9 @@
-// The frames that peers exchange for compute. Each frame is a type byte followed by the fields
-// listed in `FRAME`. Peers are identified by their connection ids.
+// The frames of the compute feature, with which the peers of a room average vectors (`ready` to
+// `base`, see averaging/) and run each other's tasks (`task` to `drop`, see tasks/). In averaging,
+// one peer is the *coordinator*, which forms the group for each round.
+//
+// Each frame is a type byte followed by the fields listed in `FRAME`. Peers are identified by their
+// connection ids.
 
 import * as t from '../core/base/codec.ts'
 import { PEERS_MAX } from './limits.ts'

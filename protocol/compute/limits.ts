@@ -1,4 +1,6 @@
-// The limits and timeouts of the compute feature.
+// The limits and timeouts of the compute feature, with which the peers of a room average vectors
+// and run each other's tasks. The *coordinator* is the peer that forms the group for a round of
+// averaging.
 
 import { MIB } from '../core/base/units.ts'
 

@@ -1,6 +1,7 @@
-// Decides which worker runs which task. It serves the peers round-robin, starts workers as they are
-// needed, and replaces those that do not start or that run a peer's task for too long. While a peer
-// has tasks here, it gets heartbeats.
+// Schedules the compute tasks that run on this client's worker threads, both its own and those that
+// other peers have sent. It serves the peers round-robin, starts workers as they are needed, and
+// replaces those that do not start or that run a peer's task for too long. While a peer has tasks
+// here, we send it heartbeats, so that it does not assign them elsewhere.
 
 import type { Machine } from '../core/base/machine-interface.ts'
 import type { Frame } from './frames.ts'

@@ -123,8 +123,8 @@ function applyWhatFits(
     return complete
   }
 
-  // We add one author at a time, so that a hostile one cannot have the vertices of the others
-  // declined.
+  // Together, the vertices make the data too large. We add one author at a time and skip those who
+  // do not fit, so that a hostile author cannot get the vertices of the others declined.
   let applied: Applied | undefined
   for (const author of authors) {
     const fitting = applied?.authors ?? []

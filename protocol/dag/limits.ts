@@ -54,8 +54,11 @@ export interface Roles {
 
 /**
  * Returns how many bytes of one author's pending vertices a validator holds. Further ones are
- * dropped, and `append` rejects. The hostile validators together, who are fewer than a third, can
- * fill no more than one batch. The other members may all be hostile, and can fill two.
+ * dropped, and `append` rejects.
+ *
+ * The shares bound the memory that attackers can use. Fewer than a third of the validators are
+ * hostile, and together they can fill one batch. The members who do not vote may all be hostile,
+ * and together they can fill two.
  */
 export function pendingBytesMax(author: string, roles: Roles): number {
   const validators = roles.validators()

@@ -1,8 +1,12 @@
-// The state machine of one member of a DAG. The host verifies signatures, and connects the machine
-// to the agreement. A *vertex* is one signed change. A *batch* is the set of vertices that one
-// decision makes final, and is proposed as a *summary*, which names its *tips*, the vertices
-// without children. A *checkpoint* is the state after a batch. The *pool* holds the pending
-// vertices.
+// The state machine of one member of a DAG, which is a graph of signed changes that all members
+// apply in the same order. They fix that order by voting in an *agreement* (see
+// protocol/agreement), and those who vote are the *validators*. The host, which runs this machine,
+// verifies signatures and connects the machine to the agreement.
+//
+// A *vertex* is one signed change. The *pool* holds the pending vertices, and a vertex is *ready*
+// once all its ancestors have arrived. A *batch* is the set of vertices that one decision makes
+// final. It is proposed as a *summary*, which names its *tips*, the vertices without children. A
+// *checkpoint* is the state after a batch.
 //
 // An author sends each vertex to all validators at once. They take turns to propose the pending
 // vertices as the next batch. A validator approves a proposal only once it holds every ancestor of
@@ -33,9 +37,9 @@ const TICK_MS = 100
 /** How long a validator has to get its proposal decided, before the next one makes its own. */
 const TURN_MS = 3_000
 /**
- * Turns last this many times longer while we have a backlog, or have approved a proposal. The vote
- * is then probably just slow. Turns still end, because a hostile proposer may have shown its batch
- * to too few validators.
+ * Turns last this many times longer while messages await verification, or once we have approved a
+ * proposal, because the vote is then probably just slow. Turns still end, because a hostile
+ * proposer may have shown its batch to too few validators.
  */
 const TURN_STRETCH = 4
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
@@ -67,13 +71,13 @@ export class DagMachine implements Machine<Input, Effect> {
   /** The proposals that we have not approved yet, by id. */
   readonly #unapproved = new Map<string, ProposedBatch>()
   /**
-   * The batches that may be decided next, by digest. None is dropped before the decision, because
-   * it may be locked.
+   * The batches that may be decided next, by digest. We keep all of them until the decision,
+   * because the validators may have locked on to any one, and could then decide no other.
    */
   readonly #candidates = new Map<string, Outcome>()
   /**
-   * We compute one proposal of each member for each decision. That bounds the work and memory that
-   * a hostile proposer can cost us.
+   * The members whose proposed batch we have computed for the next decision. We compute only one
+   * for each, which bounds the work and memory that a hostile proposer can cost us.
    */
   readonly #computedProposers = new Set<string>()
   /** The token bucket that limits each member's requests. */
@@ -85,9 +89,15 @@ export class DagMachine implements Machine<Input, Effect> {
   /** Whether we have proposed, and approved, a batch for the next decision. */
   #hasProposed = false
   #hasApproved = false
-  /** The start of the turns in which we approve each proposer's batch. */
+  /**
+   * When we began to vote on the next decision. We approve a proposal only once its proposer's turn
+   * has come, counted from this time.
+   */
   #votingBeganAtMs = NEVER
-  /** The start of the turns that decide when we propose. It is set once a vertex is ready. */
+  /**
+   * When the first turn to propose begins, from which we count the wait for our own. It is set once
+   * a vertex is ready.
+   */
   #turnsBeginAtMs = NEVER
   readonly #requests = new RequestSchedule()
 
@@ -109,7 +119,8 @@ export class DagMachine implements Machine<Input, Effect> {
     const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
     const find: FindVertex = (id) => pool.pending.get(id) ?? received.get(id)
 
-    // Decided vertices need no validation, because a quorum has done that.
+    // We apply the decided batches before we validate the new vertices. Vertices that have been
+    // decided need no validation, because a quorum has done that.
     while (this.#replayNext(find)) {}
 
     for (const vertex of received.values()) {
@@ -230,7 +241,8 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    // Vertices are sent only to validators, so nobody else need wait for them.
+    // A validator first waits for missing vertices, which may still be on their way. Authors send
+    // vertices only to validators, so any other member requests them at once.
     const waitMs = this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0
     this.#requests.plan(nowMs + waitMs)
 
@@ -243,8 +255,8 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /**
-   * Returns what really follows from the proposed tips, or undefined if some of their ancestors are
-   * missing.
+   * Computes the outcome that follows from the proposed tips, which the caller compares with what
+   * the proposer claims. Returns undefined if some of the tips' ancestors are missing.
    */
   #computeProposed({ digest, tips }: ProposedBatch, find: FindVertex): Outcome | undefined {
     const known = this.#candidates.get(digest)
@@ -322,6 +334,7 @@ export class DagMachine implements Machine<Input, Effect> {
       }
 
       this.#computedProposers.add(proposed.proposer)
+      // The summary does not match what we computed from its tips, so we do not approve it.
       if (batch.digest !== proposed.digest) {
         continue
       }
@@ -350,8 +363,9 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /**
-   * Lets everyone propose again. That is also needed when the members change, because new ones
-   * reject the vertices of former ones.
+   * Resets the turns, so that everyone may propose again. This happens after each checkpoint, and
+   * also when the members change, because the new members would reject a batch that holds the
+   * vertices of a former one.
    */
   #beginTurns(): void {
     this.pool.prune(this.checkpoint, this.#context.members())
@@ -418,9 +432,12 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /**
-   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest
-   * member must be among the senders. That member may merely have restarted, so the others then get
-   * time to supply the batch, unless they have all sent a checkpoint too.
+   * Decides when we give up on the missing batch and skip to the checkpoint that `sender` offers.
+   *
+   * If we skip, the application misses `final` events and the outcomes of our own vertices. We
+   * therefore wait until so many validators have sent a checkpoint that one of them must be honest.
+   * That one may lack the batch only because it has restarted, so the others then get time to
+   * supply it, unless they have all sent a checkpoint too.
    */
   #planSkip(sender: Peer, nowMs: number): void {
     const isNew = !this.#skippers.has(sender.id)
@@ -462,12 +479,13 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /**
    * Asks one validator for the decided batch that we lack, or else one proposer for its batch. If
-   * our vertices are not getting final, it also compares the pending ones with a validator.
+   * nothing has been decided for a while, it also compares our pending vertices with a validator's.
    */
   #requestMissing(): void {
     const peers = this.#validatorPeers()
     if (this.isBehind) {
-      // Once the wait for the batch is running, another copy of the checkpoint is what ends it.
+      // We skip only when a checkpoint arrives (see `#skipTo`). Once a skip is planned, we
+      // therefore ask the validators who have sent one before, so that one arrives after the wait.
       const isSkipping = this.#skipAtMs !== NEVER
       const asked = isSkipping ? peers.filter(({ id }) => this.#skippers.has(id)) : peers
       this.#requestFromOne(asked.length > 0 ? asked : peers, 'behind')
@@ -533,7 +551,8 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#send(peer, answer)
     }
 
-    // A device that does not vote cannot propose, so this is how its lost vertices reach the
+    // The peer has pending vertices that we have never seen, so we fetch them. A device that does
+    // not vote cannot propose, so this is the only way for its lost vertices to reach the
     // validators.
     const isUnknown = (id: string) => !this.pool.pending.has(id) && !this.pool.isSettled(id)
     if (request.reason === 'gossip' && request.have.some(isUnknown)) {
@@ -554,7 +573,8 @@ export class DagMachine implements Machine<Input, Effect> {
       return checkpoint.number > number ? { kind: 'checkpoint', checkpoint } : undefined
     }
 
-    // Pending vertices are of use only to a validator. If it is ahead of us, ours may be final.
+    // Without a batch to send, we offer our pending vertices. Only a validator needs them, and only
+    // if it is not ahead of us, in which case they may be final already.
     const wantsPending = this.#isValidator(peer.id) && number <= checkpoint.number
     const offered = batch?.vertices ?? (wantsPending ? this.pool.nextBatch() : [])
     const held = new Set(have)

@@ -1,5 +1,7 @@
-// The rules of the DAG that records a network's topology, and the changes that a member reports in
-// it.
+// Defines the built-in DAG in which a network's members record its topology: which nodes exist and
+// which links they have. A DAG is a graph of signed changes (*vertices*) that all members apply in
+// the same order. `changesFor` tells a member what to report, `isValidChange` checks a report, and
+// `applyChange` applies it to the shared state.
 
 import { encodeCbor } from '../core/base/cbor.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'

@@ -1,4 +1,5 @@
-// Holds the pending vertices of a DAG, and knows which vertices are no longer pending.
+// Holds the pending vertices of a DAG for its state machine (machine.ts), and chooses which of them
+// to propose next. A *vertex* is one signed change, which names earlier vertices as its parents.
 //
 // A vertex is *settled* if it is final or has expired, and *ready* if each of its parents is
 // settled or ready. An expired parent does not hold up its children, so a hostile author cannot
@@ -114,7 +115,8 @@ export class Pool {
       const tips = findTips(queues.flatMap((queue) => queue.slice(0, share)))
       const vertices = tips.length <= TIPS_MAX ? this.ancestry(tips, find) : undefined
 
-      // One of those tips may be an ancestor of another, and the order is defined by the real ones.
+      // One of these tips may be an ancestor of another, through a vertex that we did not select.
+      // The other members derive the order from the batch's real tips, so we do that too.
       if (vertices !== undefined) {
         return this.ancestry(findTips(vertices), find)
       }

@@ -1,4 +1,5 @@
-// Decides when a member requests missing vertices, and whom it asks.
+// Decides when a member of a DAG requests the signed changes (*vertices*) that it lacks, and whom
+// it asks. The DAG's state machine (machine.ts) sends the requests.
 //
 // A slow member lacks vertices mostly because it has not verified them yet, and an answer only adds
 // to its backlog. So it waits for the backlog first, asks one peer at a time, and doubles the wait

@@ -1,5 +1,6 @@
-// The inputs and effects of the DAG machine. A *vertex* is one signed change, and a *batch* is the
-// set of vertices that one decision makes final. A *checkpoint* is the state after a batch.
+// The inputs and effects of the DAG's state machine (machine.ts). A *vertex* is one signed change.
+// The members vote in an *agreement* (see protocol/agreement) to make a *batch* of vertices final,
+// and those who vote are the *validators*. A *checkpoint* is the state after a batch.
 
 import type { Random } from '../core/base/machine-interface.ts'
 import type { Apply, Batch } from './batch.ts'
@@ -24,8 +25,8 @@ export interface Context extends Roles {
   /** True if the proposal with this id can still be decided. */
   isOpen(proposal: string): boolean
   /**
-   * True until the application has its handle. Until then, it misses nothing if we skip to a
-   * checkpoint.
+   * True while the DAG is still being opened. The application cannot listen for events yet, so it
+   * misses nothing if we skip to a checkpoint.
    */
   isOpening(): boolean
 }

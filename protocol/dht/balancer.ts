@@ -1,5 +1,6 @@
-// Decides which of the peers with a capability gets a request, and whether a request that has
-// failed may go to another one. The caller makes the attempts and reports their outcomes.
+// Balances requests across the peers that advertise the same capability. It decides which peer gets
+// a request, and whether a request that has failed may go to another one. The caller makes the
+// attempts and reports their outcomes. A *listener* is the handler that a peer runs for a request.
 //
 // Invariants
 // 1. A request goes to each peer at most once.
@@ -17,11 +18,20 @@ import {
 import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
 import type { Region } from '../core/edge/regions.ts'
 
-/** A request that makes every listener fail must not visit the whole room. */
+/**
+ * Maximum number of peers that one request is sent to. Without a limit, a request that makes every
+ * listener fail would visit the whole room.
+ */
 const ATTEMPTS_MAX = 3
-/** One client may send few requests, so its breakers do not wait for several failures. */
+/**
+ * A peer's circuit breaker may open after a single call, because one client may send too few
+ * requests to wait for several failures.
+ */
 const BREAKER_CALLS_MIN = 1
-/** A request may be a long job. Each has a timeout, so a slow answer is not a failure. */
+/**
+ * The circuit breakers never treat a call as too slow. A request may start a long job, and has a
+ * timeout of its own.
+ */
 const BREAKER_PATIENCE = { slowMs: Number.POSITIVE_INFINITY, probeMs: Number.POSITIVE_INFINITY }
 /** The weight of the latest answer in a peer's average response time. */
 const LATENCY_GAIN = 0.25

@@ -1,6 +1,6 @@
 // Estimates the storage cost of DHT writes for the edge's budget
 // (protocol/core/edge/budget/machine.ts), including the cost of deleting the records when they
-// expire.
+// expire. A *shard* is the Durable Object that stores one range of keys.
 
 import type { Cost } from '../core/edge/budget/machine.ts'
 import { rootPrefix } from './key-space.ts'
@@ -46,7 +46,7 @@ export function costOfRequests(requests: readonly ShardRequest[], copies: number
         addRow(path, 0)
       }
 
-      // Each shard stores its own copy of the signed head.
+      // A provider list has a signed header, its *head*, of which each shard stores its own copy.
       const shards = new Set(request.keys.map(({ key }) => rootPrefix(key)))
       for (const _shard of shards) {
         addRow(request.head.bytes, ROWS_PER_SHARD)

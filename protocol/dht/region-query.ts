@@ -5,6 +5,8 @@
 // record.
 //
 // A "site" is one region's copy of the DHT, identified by its index in the order of distance.
+// Within a site, a `ShardQuery` routes the requests. The caller makes the `calls()`, reports each
+// with `answered()`, and repeats that until `answers()` returns a result.
 
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'

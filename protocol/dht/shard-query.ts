@@ -1,6 +1,8 @@
-// Routes a batch of requests to the right shards until all are answered. It picks each request's
-// shard, follows redirects after splits, retries failed calls, and merges answers from several
-// shards. The caller performs the actual calls.
+// Routes a batch of DHT requests to the right shards until all are answered. A *shard* is the
+// Durable Object that stores the keys with one prefix, and it splits in two when it grows. This
+// class picks each request's shard, follows redirects after splits, retries failed calls, and
+// merges answers from several shards. The caller makes the `calls()`, reports each with
+// `answered()`, and repeats that until `answers()` returns a result.
 //
 // A "leaf" is a shard that has not split. A `closest` request, which asks for the announcements
 // nearest to a key, spreads over more and more leaves until it has enough.

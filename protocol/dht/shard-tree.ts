@@ -1,6 +1,7 @@
-// Tracks the tree of shard splits, whose leaves are the shards that accept writes. Each shard knows
-// the splits below it, and callers cache the splits that they learn from redirects. Shards never
-// merge, so a view with more splits is always the newer one.
+// Tracks how the DHT's shards have split. A *shard* is the Durable Object that stores the keys with
+// one prefix. It splits into two children when it grows, so the shards form a tree, whose leaves
+// accept writes. Each shard knows the splits below it, and callers cache the splits that they learn
+// from redirects. Shards never merge, so a view with more splits is always the newer one.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'

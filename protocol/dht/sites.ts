@@ -1,4 +1,5 @@
-// The regions of a deployment. Each of these "sites" has its own shards, and eventually holds every
+// Reads the setting that replicates the DHT across regions, and orders those regions by distance.
+// Each region is a "site", which has its own Durable Objects (shards) and eventually holds every
 // record.
 
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'

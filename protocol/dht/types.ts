@@ -119,9 +119,9 @@ export type ShardRequest =
    */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   /**
-   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts
-   * against the quota of `source` (see client-source.ts), or against the owner's quota if `source`
-   * is undefined.
+   * `owner` is the authenticated peer that sent the record, or undefined for IPNS. The record
+   * counts against the quota of `source`, which stands for the client's address (see
+   * client-source.ts), or against the owner's quota if `source` is undefined.
    */
   | {
       readonly kind: 'put'

@@ -30,7 +30,7 @@ export interface AttemptEnd {
 export interface Attempt {
   readonly ends: readonly [AttemptEnd, AttemptEnd]
   readonly opened: boolean
-  /** The payer whose allowance covers storing this report. */
+  /** The party whose share of the edge's storage budget is charged for this report. */
   readonly payer?: Payer
 }
 

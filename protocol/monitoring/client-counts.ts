@@ -1,4 +1,5 @@
-// Adds a client's report to the counts of its room. Clients can lie, so every value is capped.
+// Adds a client's periodic report to the counts that its room sends to the metrics service. Clients
+// can lie, so every value is capped, and no single report can move the totals far.
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import {
@@ -51,7 +52,10 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   addConsensusCounts(sum, counts)
 }
 
-/** Caps the counts like all others, but keeps the ratios between them. */
+/**
+ * Adds the counts of the client's votes and decisions in agreements. Each pair of counts is scaled
+ * down together when it is capped, which keeps the participation rate and the mean decision time.
+ */
 function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
   const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
 

@@ -170,7 +170,10 @@ export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
   return writer.done()
 }
 
-/** This is not part of one codec with `encodeReport`, so that pages do not download it. */
+/**
+ * Decodes a report, or returns undefined if it is malformed. Encoding and decoding do not share one
+ * codec, because pages only encode, and should not have to download the decoder.
+ */
 export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
   return unlessMalformed(() => {
     const reader = new Reader(bytes)

@@ -76,7 +76,10 @@ export function totalDepth(queueDepth: QueueDepth): number {
   return PRIORITIES.reduce((sum, priority) => sum + queueDepth[priority], 0)
 }
 
-/** Only half of the links must be within the limits, because a bad link has two ends. */
+/**
+ * Returns true if the client delivers enough of its messages, and at least half of its links are
+ * within the limits. We tolerate some bad links, because the fault may lie at their other end.
+ */
 function isWithin(limits: HealthLimits, { delivered, failed, links }: Observations): boolean {
   const messages = delivered + failed
   const isDelivering = messages < SUCCESS_MESSAGES_MIN || delivered / messages >= limits.success

@@ -1,5 +1,7 @@
-// Uses a network's metrics to compute its health status, and the responses of /network/health and
-// /network/queue/stats.
+// Computes a network's health status from its metrics, and builds the responses of /network/health
+// and /network/queue/stats. Rooms, mailboxes and DHT shards report to the metrics service once per
+// *period* (`everyMs`). Their *gauges* are current values, such as the number of members, and their
+// *counts* are the events since the previous report.
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
@@ -160,13 +162,14 @@ function summarizeTraffic(counts: Metrics, divisor = 1) {
 }
 
 /**
- * Returns a point for each minute since the first report. Rooms send their counts once per period,
- * so traffic is a moving average over that time. The stored gauges count a peer once for each of
- * its rooms, so we estimate the number of distinct peers by multiplying that count by the current
- * `peersPerMember` ratio.
+ * Returns a point of the history chart for each minute since the first report. Rooms send their
+ * counts once per period, so traffic is a moving average over that time.
+ *
+ * The stored gauges count a peer once for each of its rooms. We estimate the number of distinct
+ * peers by multiplying that count by the current `peersPerMember` ratio.
  *
  * Gauges are stored only together with counts, so they can be a period old. The last point uses the
- * current gauges instead, which makes it agree with the rest of the health.
+ * current gauges instead, so that it agrees with the rest of the response.
  */
 function buildHistory(
   { minutes, roomSum }: NetworkMetrics,

@@ -9,9 +9,9 @@ import type { RoomDetail } from './room-detail.ts'
 const DIAMETER_SEARCHES = 8
 
 /**
- * Describes the links of a room and the shape of its graph. A link that only one end reported is
- * counted as `oneSided` and left out of all other metrics. The shape, which is the diameter or a
- * partition, is included only `withShape`.
+ * Returns the metrics of a room's links. A link that only one end reported is counted as `oneSided`
+ * and left out of all other metrics. If `withShape` is true, the result also says whether the room
+ * is partitioned, and if not, what its diameter is.
  */
 export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
   const metrics: Metrics = {}

@@ -1,4 +1,6 @@
-// Both ends of a link report it to their room. This file merges the two reports into one.
+// Both ends of a link report it to their room, and they may disagree. This file merges the two
+// reports into one link, for the report that the room sends to the metrics service
+// (room-monitor.ts).
 
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { type Link, shorterRoundTrip } from './room-detail.ts'

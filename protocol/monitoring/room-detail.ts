@@ -1,4 +1,5 @@
-// The types that describe one room in detail: its peers, their statuses and their links.
+// The types with which a room describes its peers, their statuses and their links to the metrics
+// service. room-monitor.ts builds this detail, and topology.ts combines that of all rooms.
 
 import type { Metrics } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'

@@ -93,8 +93,9 @@ export interface Note {
 }
 
 /**
- * If both parts are near their limits, the member's links are left out. Should the room hibernate,
- * they then count as one-sided until the member's next report.
+ * Encodes a note for a socket's attachment, which has a size limit. If the note is too long, the
+ * member's links are left out. Should the room then hibernate, it loses this member's view of them,
+ * and they count as one-sided until the member's next report.
  */
 export function encodeNote(note: Note): string {
   const text = JSON.stringify(note)
@@ -159,7 +160,8 @@ export class RoomMonitor {
   ): 'changed' | 'unchanged' | 'rate-limited' {
     const before = this.conditions.get(address)
 
-    // Twice the client's burst, because the network can bunch its messages.
+    // We allow twice the burst that clients allow themselves, because messages that were sent apart
+    // can arrive together.
     const { perSecond, burst } = conditionRate(this.#everyMs)
     const token = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
     if (!token.ok) {
@@ -298,8 +300,9 @@ export class RoomMonitor {
   }
 
   /**
-   * A join is a successful exchange, and a client says within seconds if anything is wrong. So a
-   * member is healthy from the start, and unknown only once it has long been silent.
+   * Returns a member's status and backlog. Clients send a condition only if something is wrong or
+   * has changed, so a member without a current one counts as healthy. Its status is unknown only if
+   * it has neither joined nor reported for a long time.
    */
   #currentCondition(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
     const isRecent = (atMs = -Infinity) => nowMs - atMs < roomLifetimeMs(this.#everyMs)
@@ -338,7 +341,10 @@ export class RoomMonitor {
     return report === undefined || this.#isStale(report.atMs, nowMs) ? [] : report.links
   }
 
-  /** Only the metrics service can match the two ends of these links, which are in two groups. */
+  /**
+   * Lists the members' links to peers in other groups. We see only one end of each, so the metrics
+   * service has to match it with the other group's report.
+   */
   #listOutsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
     const links = listed.flatMap(({ address }, member) => {
       const report = this.members.get(address)

@@ -1,12 +1,16 @@
-// The optional part of a client's report: trace spans, and the links between a topic's groups. It
-// has a codec of its own, so that a page that has neither does not download it.
+// The optional part of a client's monitoring report (client-report.ts). It holds trace spans, and
+// the client's links to peers in other *groups*, the hidden rooms in which the peers of a topic
+// meet. It has a codec of its own, so that a page that uses neither does not download it.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { counter, milliseconds } from './client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
 
-/** The start or the arrival of something sampled. It names no content, channel, room or peer. */
+/**
+ * A trace span for the sending or arrival of a sampled message, request or task. It names no
+ * content, channel, room or peer.
+ */
 const spanCodec = t.record({
   /** The id of the trace. */
   id: t.bytes(16),
@@ -15,7 +19,10 @@ const spanCodec = t.record({
   /** The path that a message took. A task is just `done`. */
   outcome: t.oneOf('failed', 'done', 'direct', 'relay'),
   bytes: counter,
-  /** How long before the report the span began, because the clocks of devices are often wrong. */
+  /**
+   * How long before the report the span began. We send no timestamp, because the clocks of devices
+   * are often wrong.
+   */
   agoMs: counter,
   durationMs: counter,
 })

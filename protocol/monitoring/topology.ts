@@ -77,7 +77,10 @@ interface GroupLink {
   readonly oneSided: boolean
 }
 
-/** Matches the ends of the links between groups, by the rules that a room applies to its own. */
+/**
+ * Merges the two reports of each link between groups, which come from two different rooms. It
+ * follows the rules by which a room merges the reports of its own links (merge-links.ts).
+ */
 class LinksBetweenGroups {
   readonly #links = new Map<string, GroupLink>()
 

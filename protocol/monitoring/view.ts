@@ -53,8 +53,8 @@ export function rangeView(
       .slice(Math.max(0, step + 1 - averagedSteps), step + 1)
       .reduce((sum, ms) => sum + ms)
 
-    // Many reports of the current step are still to come, so it shows the peers that are in rooms
-    // now, as the networks' health does.
+    // Many reports for the current step have yet to arrive, so its average would be too low. We
+    // show the number of peers that are in rooms now instead, as the health view does.
     const isCurrentStep = atMs + stepMs > nowMs
     const clients = isCurrentStep ? peers : watchedMs / spanMs
     return { atMs, clients, ...summarizeStep(steps.get(atMs) ?? {}) }

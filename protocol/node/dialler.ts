@@ -1,6 +1,7 @@
-// Decides when to dial the addresses that a finder's sources report. An address is dialled with
-// backoff until a peer is found there, and again once that peer is lost. An address that several
-// sources report is dialled only once. The host, client/node/finder.ts, opens the sockets.
+// Decides when a Node peer dials the TCP addresses at which it may find other peers. The addresses
+// come from several *sources*, each of which is one way of discovering them. An address is dialled
+// with backoff until a peer is found there, and again once that peer is lost. An address that
+// several sources report is dialled only once. The host, client/node/finder.ts, opens the sockets.
 
 import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { type Address, parseAddress } from './addresses.ts'

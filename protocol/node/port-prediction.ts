@@ -7,12 +7,12 @@
 // checks open those ports, and the other peer's checks find the one that was opened towards it. The
 // other peer predicts nothing, so it can be a browser.
 //
-// If both peers are behind such NATs, every check uses up a port, and a pair of checks meets only
-// if each is aimed at the port from which the other one leaves. Two peers that go through their
-// lists at the same pace would miss each other forever after a single unrelated flow. So the
-// answerer announces every second port first. If unrelated flows have used up `a` ports of the
-// offerer and `b` of the answerer, the offerer's check number a + b then meets the answerer's check
-// number 2a + b, counting from zero.
+// If both peers are behind such NATs, every check uses up a port. Two checks meet only if each is
+// aimed at the port from which the other one leaves. If both peers went through their lists in the
+// same order, a single unrelated flow would shift one side's ports, and every pair of checks would
+// miss. So the answerer announces every second port first, which makes one side catch up with the
+// other. If unrelated flows have used up `a` ports of the offerer and `b` of the answerer, the
+// offerer's check number a + b meets the answerer's check number 2a + b, counting from zero.
 
 import type { Address } from './addresses.ts'
 

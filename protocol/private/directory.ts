@@ -1,5 +1,6 @@
-// The directory of hops: its entries, its admission rules, and the minimum size of a usable
-// network.
+// The edge keeps a directory of the peers that forward messages on private routes, which hide who
+// writes to whom. This file defines the directory's entries, its rules for admitting a peer, and
+// the minimum size of a usable network.
 //
 // A *hop* is a peer that forwards private messages, and a *tick* is the time in which each user
 // sends one packet, called a *cell*.

@@ -1,10 +1,12 @@
-// The frames on the links of users and hops. The link encrypts every frame.
+// The frames that users and hops exchange on private routes, which hide who writes to whom. The
+// link encrypts every frame.
 //
 //   cell    1 ‖ tick 4 ‖ middle hop 32, later zeros ‖ box ‖ zeros      18,784 bytes on every link
 //   hello   2 ‖ salt 16                 user to hop, in each tick. The entry hop gets zeros
 //   status  3 ‖ users 2 ‖ count 1 ‖ digests 64 ‖ hop 32 …
 //                                       entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
+//   address 5 ‖ address                 user to another peer in the same room
 //
 // *Hops* are the peers that forward private messages, in the order entry, middle and delivery. A
 // *cell* is the packet that they forward, and its *box* is the encrypted part. Each user sends one

@@ -1,5 +1,7 @@
-// In-memory copies of blacklists, used by the Worker and by Durable Objects. A copy knows which
-// peers are banned and when it needs refreshing, but the caller does the fetching.
+// In-memory copies of the networks' blacklists. The Worker and the Durable Objects check peers
+// against a copy, so that they need not call the blacklist service (machine.ts) for every request.
+// A copy knows which peers are banned and when it needs refreshing, but the caller does the
+// fetching.
 
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'

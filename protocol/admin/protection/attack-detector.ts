@@ -54,11 +54,14 @@ interface Tally {
   refused: number
   /** Refused requests per source address. */
   readonly sources: Map<string, number>
-  /** The sum of those, after capping each address at `ATTACK_SOURCE_SHARE` of the threshold. */
+  /**
+   * The sum of the counts in `sources`, in which one address counts for at most
+   * `ATTACK_SOURCE_SHARE` of the number of requests that makes an attack.
+   */
   cappedRefusals: number
   /**
-   * The weight inherited from the evicted tally. Without it, a new pattern would always be the next
-   * to be evicted.
+   * When the table is full, a new tally replaces the lightest one and inherits its weight.
+   * Otherwise the new pattern would start from zero, and always be the next to be evicted.
    */
   readonly inherited: number
 }

@@ -1,5 +1,6 @@
-// The backup format and its limits. Whatever its class and tables, an object's storage is backed up
-// as a sequence of pages.
+// The format and limits of backups, and the requests with which the Worker backs up and restores a
+// Durable Object. Whatever its class and tables, an object's storage is backed up as a sequence of
+// pages. The *catalog* is the service that lists which objects have data.
 
 import { DAY_MS, MIB } from '../../core/base/units.ts'
 import { parseServiceObjectName } from '../../core/edge/service-object.ts'
@@ -22,7 +23,10 @@ export const BACKED_UP: readonly string[] = [
   'users',
 ]
 
-/** These stores have a ledger of their own, so a restore does not charge them to the core's. */
+/**
+ * A restore normally charges what it writes to the edge's main storage budget. These stores have a
+ * budget of their own, so they are not charged to the main one.
+ */
 export const SEPARATELY_BUDGETED: readonly string[] = ['attachment']
 
 /** The maximum number of objects in one page of the catalog. */
@@ -128,8 +132,9 @@ export type RecoveryRequest =
   | { readonly kind: 'confirm' }
 
 /**
- * A page is `staged` until the last one has `restored` the object. It is `skipped` if the object
- * has data that must not be replaced.
+ * The results of writing a page. An object holds each page back (`staged`) until the last one
+ * arrives, and then replaces its storage (`restored`). The result is `skipped` if the object has
+ * data that must not be replaced.
  */
 export const OUTCOMES = ['staged', 'restored', 'skipped'] as const
 export type Outcome = (typeof OUTCOMES)[number]

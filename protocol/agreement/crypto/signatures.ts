@@ -81,8 +81,9 @@ function verify(
 }
 
 /**
- * A vote signs the epoch id, so that it cannot count under a different membership. An offer signs
- * the agreement id instead.
+ * Returns the bytes to sign for a ballot. A vote includes the id of the epoch, so that it cannot be
+ * counted under a different list of members. An offer, with which the leader of a round puts a
+ * proposal to the vote, includes the id of the agreement instead.
  */
 function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Array {
   return encodeBallot(ballot.phase === 'offer' ? agreement : epoch.id, ballot)
@@ -146,8 +147,8 @@ async function isAuthentic(
   { founding, epoch }: Ledger,
   message: Message,
 ): Promise<boolean> {
-  // A competing founding proposal comes from a peer that lost the race to found the agreement, so
-  // it is not treated as a forgery. The ledger rejects it anyway.
+  // Two peers may try to found the agreement at once. The loser's founding proposal does not name
+  // our agreement, but it is no forgery, so we let it through. The ledger rejects it.
   if (message.kind === 'proposal') {
     return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
   }
@@ -190,9 +191,9 @@ export async function checkMessage(
     return 'malformed'
   }
 
-  // A vote must be verified against the member list for its decision, and the ledger has that list
-  // only for the current decision. A new peer that loads a checkpoint is the exception, because
-  // the edge alone signs those certificates, whatever their number.
+  // Votes must be verified against the member list of their decision, and the ledger has that list
+  // only for the current one. The exception is a new peer that is loading a checkpoint (see
+  // `Ledger.takesCheckpoint`): the edge alone signs those certificates, whatever their number.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isForOtherNumber = hasVotes && parsed.number !== ledger.number

@@ -29,7 +29,10 @@ import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 const VERSION = 1
 /** The size of the public key and the signature with which vertices and votes end. */
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/** A status can approve all open proposals and housekeeping proposals of every validator. */
+/**
+ * The most proposals that one status can approve. Each validator may have a full set of open
+ * proposals, and as many again for housekeeping (see ../ledger.ts).
+ */
 const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
 const PEER_LIST = t.list(peerIdCodec)

@@ -2,9 +2,10 @@
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 //
 // A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
-// validators approves. Their `prepare` votes then form a *lock*, and their `commit` votes make the
-// decision final. The edge leads only round 0. If that fails, validators lead further rounds
-// without it.
+// A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
+// validators, the members who vote, approves. Their `prepare` votes then form a *lock*, and their
+// `commit` votes make the decision final. Each attempt at a decision is a *round*. The edge leads
+// only round 0. If that fails, validators lead further rounds without it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
@@ -176,8 +177,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #decide(certificate: Certificate): void {
-    // Our offer has failed if the validators decided another vertex in a later round. If it has
-    // won, deleting its proposal below clears this mark again.
+    // The validators may have decided another vertex in a later round, in which case our offer has
+    // failed. We mark it as failed in any case. If it is the vertex that won, `#deleteProposal`
+    // below removes the mark again.
     if (this.#offerRecord !== undefined) {
       this.#failed.add(this.#offerRecord.ballot.vertex)
     }

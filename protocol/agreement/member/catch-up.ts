@@ -1,5 +1,6 @@
-// Chooses the peer from which we request the decisions that the edge has not delivered, and limits
-// how often we answer such requests ourselves.
+// Helps a member that has fallen behind in an agreement to get the missing decisions from other
+// peers, when the edge has not delivered them. The member machine (machine.ts) uses this class to
+// choose whom to ask, and to limit how often it answers such requests itself.
 //
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore

@@ -1,5 +1,7 @@
-// Remembers which proposal the edge has offered for each recent decision. An honest edge offers the
-// same one to all members, so two different offers with its signature prove that it misbehaves.
+// Detects an edge that lies to the members of an agreement. For each decision, the edge signs an
+// *offer*, which names the proposal to vote on. An honest edge offers the same proposal to all
+// members, so two different offers with its signature prove that it misbehaves. The member machine
+// (machine.ts) records the recent offers here, and compares them with those that other members got.
 
 import type { Certificate } from '../types.ts'
 

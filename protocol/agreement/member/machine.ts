@@ -1,6 +1,7 @@
-// The state machine of a peer in an agreement. Every peer follows the decisions, and validators
-// also vote. A peer communicates through the edge, and falls back on direct links to the validators
-// when decisions stall. The voting rules themselves are in two-phase.ts.
+// The state machine of a peer in an agreement, which is a numbered log of decisions. Every peer
+// follows the decisions, and the *validators* among them also vote. A peer communicates through the
+// edge, and falls back on direct links to the validators when decisions stall. The voting rules
+// themselves are in two-phase.ts.
 //
 // A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
 // goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
@@ -68,8 +69,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
   #uploadedFrom = 0
   /**
-   * The last decision number in the checkpoint. Only new peers accept checkpoint certificates, so
-   * we never forward them.
+   * A new peer of a network's agreement starts from a *checkpoint*, which holds only the newest
+   * decision for each key. This is the number of the last decision in ours. Only new peers accept
+   * the certificates of a checkpoint, so we never forward them.
    */
   #checkpointEnd = 0
   readonly #catchUp = new CatchUp()
@@ -289,6 +291,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     if (message.kind === 'proposal') {
       const isFromProposer = from === message.vertex.proposer
+      // Proposals normally reach us through the edge. One that comes directly shows a stall.
       if (isFromProposer && ledger.epoch.isValidator(from)) {
         this.#markStalled()
       }
@@ -301,7 +304,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#compareOffer(from, message)
     }
 
-    // A checkpoint leaves out decisions that were replaced, so we skip ahead to each one it has.
+    // The edge may be sending us a checkpoint. Its numbers have gaps, because it leaves out
+    // decisions that later ones replaced, so we jump to the number of each one that arrives.
     const isDecision = message.kind === 'certificate' && message.phase === 'commit'
     const isFromCheckpoint = isDecision && from === EDGE && ledger.takesCheckpoint
     if (isFromCheckpoint && message.number >= ledger.number) {
@@ -345,7 +349,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#sendStatus(VALIDATORS)
     }
 
-    // A new lock is progress too. A slow device may have spent its whole timeout verifying it.
+    // A new round is progress, so the timeout restarts, and is a little longer in later rounds. So
+    // is a new lock (a quorum of `prepare` votes), because a slow device may have spent its whole
+    // timeout verifying it.
     if (voting.round > round || voting.lockedRound > lockedRound) {
       const stretch = 1 + Math.log2(Math.max(1, voting.round))
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
@@ -356,7 +362,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    // The approvals that we received over direct links have just reached a quorum.
+    // There is now something to decide. If a status caused that, the approvals that we received
+    // over direct links have only just reached a quorum, so the edge gets a moment to make its
+    // offer.
     if (message.kind === 'status' && round === 0) {
       this.#expectProgress(nowMs, EDGE_GRACE_MS)
     } else {
@@ -461,7 +469,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   // ---- timeouts ---------------------------------------------------------------------------------
 
-  /** Makes sure that a timeout follows within this time, unless the vote moves on. */
+  /** Sets the timeout to fire within `withinMs`, unless it is due sooner already. */
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
     // While the edge is disconnected, validators switch to direct links immediately.
     const skipsEdge = !this.#isEdgeConnected && !this.#isStalled
@@ -499,7 +507,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#shareOffer()
     this.#isStalled = true
 
-    // Proposals are large, and rarely lost, so we resend them at doubling intervals.
+    // Proposals are large and rarely lost, so we resend them only on timeouts 1, 2, 4, 8 and so on.
     const isResendDue = Number.isInteger(Math.log2(this.#timeouts))
     if (isResendDue) {
       for (const vertex of this.#ownProposals()) {
@@ -549,7 +557,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return this.#syncWithEdge()
     }
 
-    // The edge may have restarted, so we repeat what it does not store.
+    // The edge is on the same decision as we are. It may have restarted or missed messages, so we
+    // send our proposals, approvals and votes again.
     for (const vertex of this.#ownProposals()) {
       this.#send(EDGE, { kind: 'proposal', vertex })
     }
@@ -562,7 +571,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** Handles a message about another decision than ours. See catch-up.ts. */
+  /**
+   * Handles a message about an earlier or later decision than our current one, which shows that
+   * either we or the sender have fallen behind. See catch-up.ts.
+   */
   #receiveForOtherDecision(peer: string, { kind, number }: Numbered, nowMs: number): void {
     if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
       return

@@ -1,6 +1,8 @@
-// The voting protocol for one decision. Like HotStuff-2, it has two phases. The edge leads
-// round 0, and validators lead later rounds in turn. The leader *offers* one proposal (a *vertex*).
-// A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is the decision.
+// The voting protocol for one decision, which the member machine (machine.ts) runs. Like
+// HotStuff-2, it has two phases. Each attempt at the decision is a *round*. The edge leads round 0,
+// and the voting members (*validators*) lead later rounds in turn. The leader *offers* one proposal
+// (a *vertex*). A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is
+// the decision.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and
@@ -98,7 +100,7 @@ export class TwoPhase {
       return
     }
 
-    // Rule 3: a lock overrides the application's answer.
+    // Rule 3: if we hold a lock, we prepare only its vertex, whatever our application has answered.
     const { id } = this.#offer.vertex
     const lockedId = this.#lock?.vertex.id
     const mayPrepare = lockedId === undefined ? this.#voter.approved.has(id) : lockedId === id
@@ -183,7 +185,8 @@ export class TwoPhase {
       return
     }
 
-    // In this order, the round at index `n` or a later one has been requested by `n + 1` members.
+    // The rounds are sorted from latest to earliest, so `n + 1` members have requested the round at
+    // index `n` or a later one.
     const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
     const wantedByOverAThird = rounds[validators.length - quorum] ?? 0
     const wantedByQuorum = rounds[quorum - 1] ?? 0

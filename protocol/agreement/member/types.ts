@@ -1,4 +1,6 @@
-// The inputs and effects of the member machine. A *vertex* is a signed proposal.
+// The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
+// agreement. A *vertex* is a signed proposal. The *host* is the client code that feeds the machine
+// its inputs and carries out its effects.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -50,8 +52,8 @@ export type MemberEffect =
    */
   | { readonly kind: 'withdraw'; readonly vertex: Vertex }
   /**
-   * The host must also store the certificate, because a member that has voted on the next decision
-   * can no longer vote on this one.
+   * A decision is final. The host must store its certificate, because a member that has voted on
+   * the next decision can no longer vote on this one.
    */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   /** The proposal can no longer be decided, and `objection` says why. */

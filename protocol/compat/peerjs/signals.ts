@@ -1,4 +1,5 @@
-// The messages and limits of the PeerJS protocol, and the mapping from ids to shards.
+// Parses and builds the messages with which the edge stands in for a PeerJS server, and defines
+// their limits. The clients are spread over several Durable Objects (*shards*) by their PeerJS id.
 
 import { type JsonFields, jsonFields } from '../../core/base/json.ts'
 import { shardIndex } from '../../core/base/names.ts'

@@ -1,4 +1,5 @@
-// The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
+// Parses and builds the frames with which the edge stands in for a y-webrtc signaling server. The
+// frames are JSON text. Clients subscribe and publish to topics, and a topic is the name of a room.
 
 import { jsonFields } from '../../core/base/json.ts'
 import {

@@ -25,7 +25,10 @@ interface AwarenessRow<Socket> extends AwarenessClock {
 export class AwarenessTable<Socket> {
   readonly #rows = new Map<number, AwarenessRow<Socket>>()
 
-  /** Takes the clocks that were saved with a socket. If two have a client, the newer clock wins. */
+  /**
+   * Restores the clocks that were saved with a socket before hibernation. If two sockets have saved
+   * the same client, the one with the newer clock owns it.
+   */
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
     for (const { client, clock } of clocks) {
       const row = this.#rows.get(client)

@@ -1,4 +1,6 @@
-// The frames of y-websocket. Numbers are varints, and a length precedes each byte string.
+// Parses and builds the binary frames with which the edge stands in for a y-websocket server. Sync
+// frames carry changes to a Yjs document, and awareness frames carry each client's short-lived
+// state, such as its cursor. Numbers are varints, and a length precedes each byte string.
 
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { KIB } from '../../core/base/units.ts'

@@ -1,4 +1,5 @@
-// Runs one member's side of a butterfly all-reduce, which is the default schedule.
+// Runs one member's side of a butterfly all-reduce, which is the default way for a group of peers
+// to average a vector. series.ts creates a `Butterfly` for each round.
 //
 // Each member owns a segment of the vector. The owner receives that segment of every other member's
 // vector (their "parts"), averages the parts, and sends the result back. A large group forms a
@@ -63,8 +64,8 @@ export class Butterfly implements Exchange {
     this.#row = names.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
 
-    // In a grid, all rows must split the vector identically, so segments have equal sizes
-    // regardless of their owners' upload rates.
+    // In a single row, an owner with a faster uplink gets a larger segment. In a grid, all rows
+    // must split the vector identically, so we report no rates, which gives segments of equal size.
     const owners =
       rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
@@ -139,7 +140,7 @@ export class Butterfly implements Exchange {
       const isInTime = this.#context.nowMs < this.wakeAtMs
       const awaited = isInTime ? missing.filter((peer) => this.#isAwaited(peer)) : []
 
-      // An exact mean cannot do without anyone's values.
+      // Without compression the mean must be exact, so the round fails if we give up on any sender.
       if (this.#setup.compress === false && awaited.length < missing.length) {
         return 'failed'
       }
@@ -156,7 +157,10 @@ export class Butterfly implements Exchange {
     }
   }
 
-  /** We do not wait for the segment of an owner that already failed to send its part. */
+  /**
+   * Returns true if the peer's values are still worth waiting for. They are not if it has left, or
+   * if we need its segment and it has already failed to send us its part.
+   */
   #isAwaited(peer: string): boolean {
     const parts = this.#steps[PARTS]!
     const isSilent =
@@ -189,8 +193,9 @@ export class Butterfly implements Exchange {
         : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
 
-    // The compression error of the mean is added to our next contribution. We multiply it by the
-    // number of contributors, because the next average will divide it by that number again.
+    // With `top` compression, `encodeValues` has left in `mean` the values that it did not send. We
+    // add them to our next contribution, multiplied by the number of contributors, because the next
+    // average will divide them by that number again.
     if (compress === 'top') {
       add(unsent, mean, bitCount(this.#countedMask))
     }

@@ -145,7 +145,8 @@ export class Coordinator {
 
     const { base, round } = commonBase(ready, this.#context.self)
 
-    // Owners rotate, so that no peer controls the same segment for long.
+    // Each member averages the segment of the vector that matches its position. We rotate the order
+    // in every round, so that no peer controls the same segment for long.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
     const plan = planRound(inLatencyRows(ready, round) ?? rotated(ready, round))
     const members = plan.members.map((member) => ({

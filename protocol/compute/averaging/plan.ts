@@ -57,7 +57,8 @@ export function planRound(members: readonly Candidate[]): Plan {
   const count = members.length
   const isExact = members.every((member) => member.isExact)
 
-  // Medians and bounds keep one peer's false measurements from slowing the group down much.
+  // Each peer reports its own measurements, and may lie. We use medians and bounds, so that one
+  // false report cannot slow the group down much.
   const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
   const latencyMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips)) / 2
@@ -215,7 +216,8 @@ export function segmentBounds(
   const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0)
   let weights = estimateUplinks(owners)
 
-  // Capping a weight lowers the average too. We cap slightly below the limit, so that this ends.
+  // No weight may exceed twice the average, but capping a weight lowers the average too. We cap at
+  // 1.9 times the average instead of 2, so that the loop ends.
   while (Math.max(...weights) * owners.length > 2 * sum(weights)) {
     const limit = (1.9 * sum(weights)) / owners.length
     weights = weights.map((weight) => Math.min(weight, limit))

@@ -24,7 +24,10 @@ const COORDINATOR_SILENCE_MS = 2_000
  * used again as soon as it responds.
  */
 export const SKIP_COORDINATOR_MS = 60_000
-/** The size that each early frame counts for in addition to its data, and the slack for that. */
+/**
+ * Values that arrive before the `group` frame are buffered, up to a limit (see `#holdEarlyValues`).
+ * Each frame counts as this much larger than its data, and the slack below leaves room for that.
+ */
 const EARLY_FRAME_OVERHEAD_BYTES = 256
 const EARLY_SLACK_BYTES = 4_096
 
@@ -41,8 +44,8 @@ export class Series {
    */
   #bases: { readonly vector: Vector; readonly hash: string }[] = []
   /**
-   * The residual left by compression and by parts that arrived late. It is added to our next
-   * contribution.
+   * The part of our last contribution that did not reach the average, because compression dropped
+   * it or it arrived late. It is added to our next contribution.
    */
   #residual: Vector | undefined
   /** Peers that have downloaded the base in this round. Each may do so only once. */
@@ -99,7 +102,8 @@ export class Series {
       return this.#serveBase(from, frame.base)
     }
 
-    // A coordinator also answers our `cancel` with a heartbeat, so that one is expected.
+    // Between calls, the only frame that we expect is the `wait` with which a coordinator answers
+    // our `cancel`.
     if (call === undefined) {
       return frame.kind === 'wait'
     }
@@ -285,7 +289,8 @@ export class Series {
       this.#cancel(state)
     }
 
-    // We contribute our change since the base. A peer that joins late has no base yet.
+    // We contribute the change in our vector since the base. A peer that joins late has no base to
+    // compare with, so it contributes nothing in this round.
     const { vector } = call
     const contributes = ownBase !== undefined || group.base === ''
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)
@@ -311,8 +316,8 @@ export class Series {
       .map(({ peer }) => peer)
       .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
 
-    // In these cases the mean is the result itself. Otherwise it is a change to the group's base,
-    // which we have to download unless we hold it.
+    // If we are alone, the group has no base yet, or the mean is exact, then the mean is the result
+    // itself. Otherwise it is a change to the group's base, which we download unless we hold it.
     const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
     const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
     call.state = {

@@ -1,4 +1,5 @@
-// Vector arithmetic: means, defences against malicious peers, and the order of values on the wire.
+// The vector arithmetic with which peers average their vectors. It includes means that limit the
+// influence of a malicious peer, and the shuffling of values before a vector is cut into segments.
 
 import type { Vector } from './types.ts'
 

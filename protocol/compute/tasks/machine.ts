@@ -1,4 +1,6 @@
-// Runs one call of `map`: assigns tasks to peers, compares their results, and reassigns lost tasks.
+// The state machine of a *job*, which is one call of `map`. Each input of that call is a *task*.
+// The machine assigns tasks to the room's peers, including this one, compares their results, and
+// reassigns lost tasks.
 //
 // Invariants
 // 1. A result is accepted only if our own worker computed it, or if `copies` peers returned the
@@ -204,7 +206,8 @@ export class Job implements Machine<JobInput, JobEffect> {
     const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), [])
     task.agreeing = largest.length
 
-    // If we have a worker, it settles any disagreement. Otherwise the majority does.
+    // When results differ and we have a worker, we accept none of them until that worker has
+    // computed its own. Without a worker, we go with the majority.
     const isDecided = this.#hasOwnWorker
       ? largest.length === all.length
       : 2 * largest.length > all.length

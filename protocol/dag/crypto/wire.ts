@@ -1,4 +1,8 @@
-// The formats and hashes of a DAG. ../README.md describes the layouts.
+// The wire formats and hashes of a DAG. ../README.md describes the layouts.
+//
+// A DAG is a graph of signed changes (*vertices*). Its members vote in an *agreement* (see
+// protocol/agreement) to make a *batch* of vertices final, and the state after each batch is a
+// *checkpoint*.
 //
 // A vertex is signed and encoded like a proposal of the agreement. It names the DAG's scope in
 // place of the agreement's id, so it cannot be replayed as a proposal, or in another DAG.

@@ -1,5 +1,6 @@
-// The frames of a block exchange stream. One peer sends requests, and the other responds to them in
-// the same order.
+// The frames of the block exchange, with which one peer downloads content from another in blocks
+// that are named by their hash. One peer sends requests on a stream, and the other responds to them
+// in the same order. The numbers below are sizes in bytes.
 //
 //   want     1 kind (1) ‖ 1 hash code ‖ 32 digest
 //   block    1 kind (2) ‖ 4 length ‖ bytes

@@ -1,5 +1,8 @@
-// Signs and verifies records, and derives their keys. Checks run cheapest first: length, layout,
-// time, key and finally the signature.
+// Signs and verifies DHT records, and derives their keys. A *value* is immutable and unsigned. A
+// *name* is a value that its owner signs and can update. An *announcement* is a peer's signed
+// description of itself.
+//
+// Checks run cheapest first: length, layout, time, key and finally the signature.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'

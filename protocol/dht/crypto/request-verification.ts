@@ -1,5 +1,6 @@
-// Verifies incoming DHT writes and converts them to shard requests. This happens in the Worker, so
-// that shards spend no time on signatures.
+// Verifies incoming DHT writes and converts them to requests for the *shards*, the Durable Objects
+// that each store one range of keys. This happens in the Worker, so that shards spend no time on
+// signatures.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { DhtRefusal, DhtRequest, ShardRequest } from '../types.ts'
@@ -7,7 +8,7 @@ import { verifyProvided } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
 /**
- * Verifies a write from `sender`, the peer that the pass was issued to. A peer may store name
+ * Verifies a write from `sender`, the peer that the edge has authenticated. A peer may store name
  * records that other peers signed, and these count against its own quota. Announcements and
  * provider lists must be signed by the sender itself.
  */

@@ -1,5 +1,5 @@
-// Keeps the routing table up to date as links open, close or stop responding, and tells the host
-// which additional links the mesh needs.
+// Keeps a mesh node's Kademlia routing table up to date as links open, close or stop responding. It
+// also tells the host, which opens and closes the links, which additional ones the mesh needs.
 //
 // A link that the routing table has no room for is reported as `spare`, and the host may close it.
 

@@ -1,7 +1,10 @@
-// The state of one lookup that this node started. A lookup runs several paths in parallel, each
-// starting at a different neighbour, so that a malicious node on one path cannot hide a record.
+// The state of one lookup that this node started in the mesh, the peer-to-peer half of the DHT. A
+// lookup either searches for a key or stores a record. It runs several *paths* (chains of hops
+// towards the key) in parallel, each starting at a different neighbour, so that a malicious node on
+// one path cannot hide a record.
+//
 // This class counts the paths and their results, and decides when to start another path and when
-// the lookup is complete.
+// the lookup is complete. lookups.ts sends the requests and reports their outcomes here.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'

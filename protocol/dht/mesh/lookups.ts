@@ -1,5 +1,7 @@
-// Runs the lookups that this node starts, by launching their paths and reporting their results. It
-// also republishes the node's own records.
+// Runs the lookups that this node starts in the mesh, the peer-to-peer half of the DHT, and
+// republishes the node's own records. Each `Lookup` (lookup.ts) decides when it needs another path.
+// This class sends those paths through the router, has their answers verified, and reports the
+// results to the host, the code that runs the mesh machine.
 //
 // A "path" is one request's chain of hops towards the key, and a "detour" is a hop that does not
 // get closer or that replaces a failed one. `hostId` is the host's number for a lookup. It is
@@ -179,7 +181,8 @@ export class Lookups {
         continue
       }
 
-      // Starting a read-back reopens the lookup.
+      // A write that looks finished is first read back, to check that its record can be found. That
+      // makes `isOver` false again, unless no neighbour is left to ask.
       if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) {
         this.#startReadBack(lookup)
       }

@@ -1,5 +1,7 @@
-// Encodes and decodes mesh messages. Trailing bytes make a message malformed. README.md has an
-// example of each message.
+// Encodes and decodes the messages between neighbours in the mesh, the peer-to-peer half of the
+// DHT. A request is forwarded from neighbour to neighbour towards its key, and its answer travels
+// back along the same path. Trailing bytes make a message malformed. README.md has an example of
+// each message.
 
 import * as t from '../../core/base/codec.ts'
 import { KIB } from '../../core/base/units.ts'
@@ -21,8 +23,9 @@ const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
 // Other features may reuse these numbers, because each message also names its feature.
 
 /**
- * Type byte of the first message between neighbours. It is followed by a reply-requested flag (1
- * byte), the era (4) and the proof of work (4).
+ * Type byte of the first message between neighbours, in which each proves its node id (see
+ * crypto/node-id.ts). It is followed by a reply-requested flag (1 byte), the number of the week (4)
+ * and the proof of work (4).
  */
 export const MESH_HELLO = 0xcf
 

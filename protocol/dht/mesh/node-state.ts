@@ -1,5 +1,7 @@
-// The state that all parts of a node share: its id, links, stored records, and the effects of the
-// current input.
+// The state that the parts of a mesh node (machine.ts, router.ts and lookups.ts) share: its id, its
+// links, the records that it stores, and the effects of the current input. The *host* is the code
+// that runs the machine. It verifies records asynchronously, and this class routes each result back
+// to the part that asked.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'

@@ -1,5 +1,7 @@
-// Stores verified records and provider entries on behalf of other nodes. When the store is full, it
-// evicts the keys that are farthest from this node's id.
+// The records that a node of the mesh, the peer-to-peer half of the DHT, stores on behalf of other
+// nodes. A key can have one record, and several provider entries, each of which names a peer that
+// has the content. When the store is full, it evicts the keys that are farthest from this node's
+// id.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'

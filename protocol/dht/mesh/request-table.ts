@@ -1,6 +1,7 @@
-// Tracks the requests that are awaiting an answer, both those of our own lookups and those
-// forwarded for neighbours. Because this table knows where each answer has to go, requests need no
-// sender address and answers need no route.
+// Tracks the requests that a mesh node has sent to its neighbours and that await an answer, both
+// those of its own lookups and those that it forwards. The router (router.ts) owns this table.
+// Because the table knows where each answer has to go, requests need no sender address and answers
+// need no route.
 //
 // To "hedge" is to send a request to a second neighbour because the first is slow.
 

@@ -197,8 +197,9 @@ export class RequestRouter {
       return this.#endPath(request)
     }
 
-    // Near the key, a neighbour refuses because another path of this lookup has already reached it.
-    // Trying a neighbour that is farther from the key would therefore find nothing new.
+    // We have tried a neighbour already, and the next one leads away from the key, so we are near
+    // the key. A neighbour there usually refuses because another path of this lookup has reached
+    // it, and a search would find nothing new farther away.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) {
       return this.#endPath(request)
     }

@@ -1,4 +1,6 @@
-// The types of the mesh machine: its configuration, inputs and effects.
+// The configuration, inputs and effects of the mesh machine (machine.ts). The mesh is the
+// peer-to-peer half of the DHT, in which each node forwards requests to its linked *neighbours*.
+// The *host* is the code that runs the machine, sends its messages and verifies signatures for it.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import type { Machine, Random, ToWallClock } from '../../core/base/machine-interface.ts'

@@ -1,4 +1,5 @@
-// The format of names and announcements. Both are a value with a sequence number, signed by a peer.
+// The format of the two kinds of signed DHT record. A *name* is a value that its owner can update,
+// and an *announcement* is a peer's description of itself. Both are a value with a sequence number.
 // The signature covers the kind, so a name cannot be passed off as an announcement.
 //
 //   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms

@@ -1,6 +1,7 @@
-// Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry
-// time would double the number of rows written, whereas an occasional scan of all rows costs only
-// about 1% as much as those extra writes.
+// Deletes the expired rows of a DHT shard by sweeping its tables one page at a time, whenever the
+// shard's machine (machine.ts) wakes for it. An index on the expiry time would double the number of
+// rows written, whereas an occasional scan of all rows costs only about 1% as much as those extra
+// writes.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'

@@ -1,4 +1,5 @@
-// Limits the request rate of a shard, and measures the load that decides when it splits.
+// Limits the request rate of a DHT shard, the Durable Object that stores one range of keys. It also
+// measures the load, because a shard that is too busy splits in two.
 
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import type { ShardRequest } from '../types.ts'

@@ -86,7 +86,10 @@ export class ShardMachine<Origin, Child>
   #parentState: ParentState
   /** True once a sweep has found this shard empty after its split. */
   #isDrained: boolean
-  /** When the longest-lived row from before the split has expired, even if no sweep has seen it. */
+  /**
+   * The time by which every row from before the split has expired. From then on the shard counts as
+   * drained, even if no sweep has confirmed it.
+   */
   #drainedAtMs = NEVER
   /** Approximate number of records and providers. */
   #rowCount: number
@@ -95,7 +98,7 @@ export class ShardMachine<Origin, Child>
   /** The row count in the store, which is updated after a change of `#storeCountEvery` rows. */
   #storedCount: number
   readonly #storeCountEvery: number
-  /** True once `gauges` has had its one chance to count the rows exactly. */
+  /** True once `gauges` has been called. Only its first call may count the rows exactly. */
   #hasCheckedCount = false
   #effects: ShardEffect<Origin, Child>[] = []
 
@@ -240,8 +243,8 @@ export class ShardMachine<Origin, Child>
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
     const { call } = pending
 
-    // A Worker is redirected to our children once we have split. A child is redirected to us while
-    // we have not, because its keys are still ours.
+    // The call may have come to the wrong shard. If we have split, a Worker is redirected to our
+    // children. If we have not, a child's keys are still ours, so the child is redirected to us.
     const isKnownLeaf = this.#parentState !== 'unknown' && !this.isSplit
     const hasMoved = call.kind === 'worker' ? this.isSplit : isKnownLeaf
     if (hasMoved) {
@@ -258,8 +261,9 @@ export class ShardMachine<Origin, Child>
     )
     const missing = this.#missingLookups(call, view)
 
-    // A caller may reach a shard whose parent has not split yet, and which must not answer. So the
-    // parent is asked once even if no rows are needed, unless we have split ourselves.
+    // A shard may answer only once its parent has split, but a caller can reach it before that. So
+    // we ask the parent once, even if we need no rows from it. A child's lookup is exempt if we
+    // have split ourselves, which proves that the parent has.
     const isInUse = this.#parentState !== 'unknown' || (call.kind === 'child' && this.isSplit)
     if (missing.length === 0 && isInUse) {
       return this.#answer(pending, view, nowMs)

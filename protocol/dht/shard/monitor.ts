@@ -1,6 +1,7 @@
-// Collects a shard's metrics, which are plain counts and never include keys or owners. A shard
-// reports whenever its number of records changes. A shard that serves only reads reports only if it
-// stays awake long enough. If it serves one read and then hibernates, that read is never counted.
+// Collects the metrics of a DHT shard, which are plain counts and never include keys or owners. A
+// shard reports whenever its number of records changes. A shard that serves only reads reports only
+// if it stays awake long enough. If it serves one read and then hibernates, that read is never
+// counted.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'

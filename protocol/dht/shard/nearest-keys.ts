@@ -22,9 +22,9 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
   let wanted = limit
 
   while (wanted > 0) {
-    // Keys that are adjacent in sort order share the longest prefixes with the pivot, but within
-    // one prefix length the sort order is not the order of distance. So one round may not settle
-    // all.
+    // We scan in both directions from the pivot. That finds the keys that share the longest
+    // prefixes with it, but among keys that share equally many bits, the sort order is not the
+    // order of distance. One round may therefore not find all of the nearest keys.
     const above = scan(pivot, keyWithPrefix(pivot, depth, 1), 'up', wanted)
     const below = scan(pivot, keyWithPrefix(pivot, depth, 0), 'down', wanted)
     const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))

@@ -1,6 +1,9 @@
-// Accumulates one call's changes to the owners' quota usage and to the reference count of each
-// provider list's signed head. Each row is read once and written once at the end of the call, so a
-// call with a thousand keys updates a single usage row.
+// Enforces the storage quota of each owner of records in a DHT shard. A `Quota` lasts for one call.
+// It collects that call's changes in memory, and `flush` writes them at the end, so a call with a
+// thousand keys updates a single usage row.
+//
+// The keys of a provider list share one signed header, the list's *head*. A head is stored and
+// charged once, so this class also counts the rows that refer to it.
 
 import { isSource } from '../client-source.ts'
 import { keyText } from '../key-space.ts'

@@ -1,9 +1,10 @@
-// A shard's view of the data. Until the parent is drained, the shard's own rows are overlaid on the
-// parent's rows. Even an expired local row hides the parent's row, because it was written to
-// replace that row.
+// Gives one call to a DHT shard a single view of the shard's own rows and its parent's. When a
+// shard splits, it keeps its rows until they expire, and new writes go to its two children. A child
+// must therefore overlay its own rows on the parent's. Even an expired row of its own hides the
+// parent's row, because it was written to replace that row.
 //
-// A shard gets a parent's rows by sending it "lookups", to which the parent replies with
-// "findings". A parent is "drained" once it has no rows left.
+// The shard's machine (machine.ts) first calls `missingFor`, and sends those "lookups" to the
+// parent, which replies with "findings". After that, the view can answer every read synchronously.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -113,7 +114,8 @@ export class RecordView {
   *#lookupsFor(request: ShardRequest): Iterable<ShardLookup> {
     switch (request.kind) {
       case 'get':
-        // Slots are in order of preference, so those after a live row of our own do not matter.
+        // A key can hold one record of each kind, each in its own slot. The slots are in order of
+        // preference, so once we have a live row of our own, the later ones do not matter.
         for (const slot of SLOTS_OF[request.of ?? 'any']) {
           if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) {
             return

@@ -1,4 +1,4 @@
-// Decides whether a new record replaces the stored one.
+// Decides whether a record that is written to a DHT shard replaces the one stored under its key.
 //
 // Writing a row costs a thousand times as much as reading one, and peers refresh their records
 // constantly. A refresh is therefore skipped while the stored record still has enough lifetime

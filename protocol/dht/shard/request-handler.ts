@@ -1,8 +1,10 @@
-// Executes a single request on a leaf shard and writes the resulting rows. By this point, the view
-// already holds everything that is needed from the parent.
+// Executes a single request on a DHT shard, the Durable Object that stores one range of keys, and
+// writes the resulting rows. The shard's machine (machine.ts) calls `executeRequest` once it has
+// fetched everything that the request needs from the shard's parent.
 //
-// A "leaf" is a shard that has not split. The "view" overlays its rows on those that its parent
-// still holds from before the split. A "head" is the signed part of a provider list.
+// The "view" overlays the shard's rows on those that its parent still holds from before it split. A
+// "provider" is a peer that has signed a list of the keys whose content it serves, and the "head"
+// is the signed part of that list.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { isSource, regionOfSource } from '../client-source.ts'

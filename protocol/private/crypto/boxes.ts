@@ -1,5 +1,6 @@
-// The two encrypted layers ("boxes") of a cell. Each is encrypted with HPKE to one hop, and is
-// valid for one tick only.
+// Encrypts and decrypts the two nested layers ("boxes") of a cell, as in onion routing. Each box is
+// encrypted with HPKE to one hop, and is valid for one *tick* only, which is the interval in which
+// each user sends one cell.
 //
 //   middle box     18,747   delivery hop 32 ‖ delivery box
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
@@ -19,8 +20,9 @@ import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 
 /**
- * A delivery box for a user has zeros in place of the put header, so that the envelope always
- * starts at the same offset.
+ * An envelope for a mailbox is preceded by the header of the request that stores it (the "put
+ * header"). An envelope for a connected user needs no header, but gets zeros in its place, so that
+ * the envelope always starts at the same offset.
  */
 const BARE_ENVELOPE = t.mapped(
   t.rest,

@@ -1,6 +1,7 @@
-// The envelope that carries a message from sender to recipient. It is signed, and then encrypted
-// with HPKE to the prekey in the recipient's address. Every envelope is 16,384 bytes long, and can
-// be opened without a session.
+// The envelope that carries a message from sender to recipient over a private route, which hides
+// who writes to whom. It is signed, and then encrypted with HPKE to the *prekey*, the public
+// encryption key in the recipient's address. Every envelope is 16,384 bytes long, and can be opened
+// without a session. A *loop* is an envelope that a user sends to itself to test its route.
 //
 //   identity key 1985 ‖ signature 3309 ‖ body ‖ zeros    a loop has zeros as key and signature
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data

@@ -1,5 +1,6 @@
-// A hop record holds a hop's encryption key for one period. The hop signs it, so the edge can
-// publish the record but cannot replace the key.
+// Signs and verifies hop records. A *hop* is a peer that forwards private messages, and its record
+// holds its encryption key for one period. The hop signs the record, so the edge can publish it but
+// cannot replace the key.
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1985 ‖ signature 3309 of key and period
 
@@ -13,8 +14,8 @@ import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 const HOP_KEY = t.record({
   key: t.bytes(SIZES.kemPublicKey),
   /**
-   * The period in which the key is valid. A period's number is the tick number divided by the
-   * number of ticks per key.
+   * The period in which the key is valid. Time is counted in *ticks*, and a period's number is the
+   * tick number divided by the number of ticks per key.
    */
   period: t.u32,
 })
@@ -57,8 +58,9 @@ export async function readHopRecord(
     return undefined
   }
 
-  // With an invalid key, a user could not send a cell in any tick whose route includes this hop.
-  // Those gaps would reveal the user's routes.
+  // A hostile hop could sign a key to which nothing can be encrypted. A user would then send no
+  // cell whenever its route included this hop, and those gaps would reveal its routes. So we test
+  // the key.
   const encapsulation = await suite.kem.encapsulate(hopKey.key)
   return encapsulation === undefined ? undefined : hopKey
 }

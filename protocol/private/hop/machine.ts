@@ -261,7 +261,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         return this.#forwardAsEntry(due, contents)
 
       case 'middle': {
-        // With cells from a single entry hop, that hop could follow its users through us.
+        // If all cells came from a single entry hop, nothing else would be mixed in, and that hop
+        // could follow its users' cells through us. So we drop the batch unless several have
+        // contributed.
         const hasEnoughSenders = (batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN
         return hasEnoughSenders
           ? this.#forward(due, contents)
@@ -286,7 +288,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       middles,
     })
 
-    // So few cells would not hide who sent which.
+    // With so few cells, shuffling would not hide who sent which, so we drop them.
     if (contents.length < TICK_USERS_MIN) {
       return [...contents.flatMap(() => drop('too-few-peers')), ...status]
     }
@@ -341,8 +343,9 @@ function enqueue(queue: Uint8Array[] | undefined, envelope: Uint8Array): HopEffe
     return drop('unknown-peer')
   }
 
-  // The user would mistake this envelope for cover traffic. It would then not know why its loop
-  // cells were delayed, and would blame its hops.
+  // An envelope that begins with zeros looks like cover traffic to the user. It would still delay
+  // the test cells (loops) that the user sends to itself, and the user, seeing no cause for the
+  // delay, would blame its hops.
   if (isCover(envelope)) {
     return drop('malformed')
   }

@@ -1,5 +1,6 @@
-// Chooses a user's entry hop and delivery hop. The user keeps both for as long as they work,
-// because every change is another chance of picking a hostile hop.
+// Chooses the entry hop and the delivery hop for a user of private routes, on behalf of the sender
+// machine (machine.ts). The user keeps both for as long as they work, because every change is
+// another chance of picking a hostile hop.
 //
 // *Hops* are the peers that forward private messages. The entry hop is the first of a route, and
 // the delivery hop the last. The *ranking* is this user's own order of preference among hops.
@@ -84,12 +85,12 @@ export class HopChoice {
 
     // Each criterion gives a hop a cost. A later one matters only if the earlier ones are tied.
     const criteria: ((hop: Hop) => number)[] = [
-      // A hop that we do not avoid, or else the one that we may use again soonest.
+      // Prefer a hop that we are not avoiding, or else the one that we may use again soonest.
       ({ id }) => this.#avoided.get(id) ?? 0,
-      // A trusted hop, and then one in another country than the other end.
+      // Prefer a trusted hop, and then one in another country than the hop at the other end.
       ({ id }) => (trusted.includes(id) ? 0 : 1),
       ({ country }) => (country !== '' && country === other?.country ? 1 : 0),
-      // The hop that is highest in the ranking.
+      // Prefer a hop that is in the ranking, and then the one that is highest in it.
       ({ id }) => (this.ranking.includes(id) ? 0 : 1),
       ({ id }) => this.ranking.indexOf(id),
     ]

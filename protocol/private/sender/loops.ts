@@ -1,5 +1,6 @@
-// Finds hops that drop cells. Loops are cells that a user sends to itself. Hops cannot tell them
-// from messages, so lost loops reveal which hop drops cells.
+// Finds the hops that drop a user's traffic on private routes. *Hops* are the peers that forward
+// the fixed-size packets called *cells*. The user regularly sends a cell to itself, which is called
+// a *loop*. Hops cannot tell loops from messages, so lost loops reveal which hop drops cells.
 //
 // A user trusts only its own loops. It never evaluates hops based on lost messages, because a
 // change of hops would then reveal that it had sent a message.
@@ -105,7 +106,8 @@ export class Loops {
       return 'ends'
     }
 
-    // So do too many losses besides those of the worst middle hop.
+    // The ends are also to blame if too many losses remain after we leave out those of the worst
+    // middle hop.
     const lost = recentlyLost(finished)
     const lostViaWorst = Math.max(...lost.map(({ middle }) => loopsVia(middle, lost).length))
     if (lost.length - lostViaWorst > LOOPS_LOST_MAX) {

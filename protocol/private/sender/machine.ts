@@ -218,7 +218,8 @@ export class SenderMachine<Item extends Outgoing>
       }
     }
 
-    // Hops are ranked only once their layer is large enough, so now there is a real choice.
+    // We may have chosen this hop while its layer was too small to be ranked. If it is in the
+    // ranking now, the layer has grown, so we choose again among all its hops.
     if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
       this.#leave(end, 'provisional')
     }

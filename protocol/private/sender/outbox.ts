@@ -1,4 +1,6 @@
-// Decides what each cell carries and which delivery hop it goes to.
+// Decides what each cell of a user of private routes carries, and which delivery hop it goes to. In
+// each tick, the sender machine (machine.ts) asks `DeliverySchedule` which hops may get a cell, and
+// then asks `PrivateOutbox` for a message that can go through one of them.
 //
 // A user sends one *cell*, a packet of fixed size, in each *tick*. The *delivery hop* is the last
 // peer on a cell's route. It hands a message to the recipient, or puts it into the recipient's
@@ -144,7 +146,9 @@ export class PrivateOutbox<Item extends Outgoing> {
       const isMail = item.kind === 'message' && isMailDue
       const way = isMail ? 'mailbox' : 'user'
 
-      // We wait before we repeat an attempt, but try a new way or a new hop at once.
+      // An attempt that would go the same way as the last one has to wait for the retry interval.
+      // If the recipient has a new delivery hop, or we have switched to its mailbox, we send at
+      // once.
       const isRepeat = last?.way === way && (isMail || last.delivery === hop)
       if (isRepeat && tick < last.tick + RETRY_TICKS) {
         continue

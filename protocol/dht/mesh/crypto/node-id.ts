@@ -1,6 +1,6 @@
-// A node id is a peer's position in the mesh's key space. It is derived from a proof of work and
-// changes every week, so an attacker who wants to be close to a key has to pay for every id that it
-// tries.
+// Derives and verifies node ids. A node id is a peer's position in the key space of the mesh, the
+// peer-to-peer half of the DHT. It is derived from a proof of work and changes every week, so an
+// attacker who wants to be close to a key has to pay for every id that it tries.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
 //   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the

@@ -1,5 +1,6 @@
-// The sizes and delays that govern mesh discovery. A "neighbourhood" is the room of the nodes whose
-// ids share a prefix, and those nodes are its "residents". machine.ts explains how rooms split.
+// The sizes and delays with which the nodes of the mesh, the peer-to-peer half of the DHT, find
+// each other in rooms. A "neighbourhood" is the room of the nodes whose ids share a prefix, and
+// those nodes are its "residents". machine.ts explains how rooms split.
 
 /**
  * A neighbourhood splits when it has more residents than this, counting this node. Each of the two
@@ -42,8 +43,9 @@ export const DISCOVERY_NEAREST = 4
  */
 export const DISCOVERY_RETRY_MS = 30_000
 /**
- * Minimum pause after a failure. The pool's longer backoff does not cover a peer that the host can
- * no longer find, such as a member whose `gone` has yet to arrive.
+ * Minimum pause before we retry a peer that we failed to connect to. The connection pool has a
+ * longer backoff, but it does not apply if the host cannot find the peer at all, such as when the
+ * peer has left the room and we have not been told yet.
  */
 export const FAILURE_PAUSE_MS = 1_000
 /**

@@ -1,4 +1,5 @@
-// Chooses which link of the mesh to give up when the connection pool is full.
+// Chooses which link to close when the connection pool is full, so that the mesh (the peer-to-peer
+// half of the DHT) keeps the links that it needs most for routing. The discovery machine calls it.
 
 import { compareDistance, sharedBits } from '../../key-space.ts'
 

@@ -1,5 +1,5 @@
-// Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which
-// members to connect to.
+// Finds other nodes of the mesh, the peer-to-peer half of the DHT, through rooms at the edge. The
+// machine decides which rooms to join and which members to connect to, and its host does both.
 //
 // Each room is named after a prefix of node ids. The nodes with that prefix are the room's
 // "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
@@ -337,8 +337,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       }
     }
 
-    // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again
-    // later. So only the distant buckets whose search has yet to start remain.
+    // We make one attempt to fill each bucket, and the mesh reports it again later if it stays
+    // empty. Only one search can run at a time, so we keep the distant buckets that have not had
+    // theirs yet.
     this.#wantedBuckets = this.#wantedBuckets.filter(
       (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
     )

@@ -1,4 +1,5 @@
-// A node's view of one discovery room: who is in it, and whom the node should connect to.
+// Tracks the members of one room in which mesh nodes find each other. The discovery machine
+// (machine.ts) has a `RoomView` for each room that it is in, and asks it whom to connect to.
 
 import { compareDistance, hasPrefix } from '../../key-space.ts'
 

@@ -1,5 +1,6 @@
-// The configuration, inputs and effects of the discovery machine, which finds other mesh nodes in
-// rooms at the edge. Each room is identified by the prefix that its residents' node ids share.
+// The configuration, inputs and effects of the discovery machine (machine.ts), which finds other
+// mesh nodes in rooms at the edge. Each room is identified by a prefix of node ids. When a room
+// splits, a few nodes stay behind as "markers", so that later arrivals can see that it has split.
 
 import type { Random } from '../../../core/base/machine-interface.ts'
 import type { Bits, DiscoveryMember } from './room-view.ts'
