@@ -1,8 +1,11 @@
 // The log that `connect(edge, { debug })` switches on. It is loaded only then.
 //
-// Nothing else in the client knows about the log. It turns the status report into a set of named
-// facts, and prints those that have changed, after each `status` event and once a second. So it
-// cannot contain tokens, keys, presence or messages, which the report does not have either.
+// Nothing else in the client knows about the log. It turns the client's state into a set of named
+// facts, and prints those that have changed, after each `status` event and once a second.
+//
+// The facts come from the status report, which has no tokens, keys, presence or messages, and from
+// errors. An error's message is printed as it is, and may quote what the application's own code,
+// such as `token()`, has thrown.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { ClientReport } from './base/types.ts'

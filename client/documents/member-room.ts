@@ -26,6 +26,57 @@ import type { Replica } from './replica.ts'
  */
 const LINKS_MAX = 3
 
+/** The peers that have left the room, but still count as members. */
+class DepartedPeers {
+  readonly #host: FeatureHost
+  readonly #onDropped: (endpoint: Endpoint) => void
+  readonly #endpoints = new Map<string, Endpoint>()
+  /** True while we are disconnected from the room ourselves. */
+  #isInterrupted = false
+
+  constructor(host: FeatureHost, onDropped: (endpoint: Endpoint) => void) {
+    this.#host = host
+    this.#onDropped = onDropped
+  }
+
+  values(): Iterable<Endpoint> {
+    return this.#endpoints.values()
+  }
+
+  add(endpoint: Endpoint): void {
+    this.#endpoints.set(endpoint.connectionId, endpoint)
+    this.#dropUnlessLinked()
+  }
+
+  delete(connectionId: string): void {
+    this.#endpoints.delete(connectionId)
+  }
+
+  setInterrupted(isInterrupted: boolean): void {
+    this.#isInterrupted = isInterrupted
+    this.#dropUnlessLinked()
+  }
+
+  /** Stops counting departed peers as members, unless they are linked and may only be offline. */
+  #dropUnlessLinked(): void {
+    const isInterrupted = this.#isInterrupted
+
+    for (const endpoint of this.#endpoints.values()) {
+      const link = getLinks(this.#host).find(endpoint)
+
+      // Only a closed edge states a peer's access, and only such an edge can revoke it.
+      const canBeRevoked = endpoint.access !== undefined
+      const mayOnlyHaveLostEdge = isInterrupted || !canBeRevoked
+      if (link?.isReachable && mayOnlyHaveLostEdge) {
+        continue
+      }
+
+      this.#endpoints.delete(endpoint.connectionId)
+      this.#onDropped(endpoint)
+    }
+  }
+}
+
 /**
  * Calls `onPeerChange` when a peer arrives, when its rights change, and when it stops counting as
  * present. Resolves to a function that leaves the room.
@@ -37,16 +88,10 @@ export async function joinMemberRoom(
   onPeerChange: (endpoint: Endpoint, isPresent: boolean) => void,
 ): Promise<() => void> {
   const members = new Map<string, Endpoint>()
+  const departed = new DepartedPeers(host, (endpoint) => onPeerChange(endpoint, false))
 
-  // The peers that have left the room, but still count as members.
-  const departed = new Map<string, Endpoint>()
-
-  // True while we are disconnected from the room ourselves.
-  let isInterrupted = false
-
-  const dropDepartedPeers = () => dropUnlessLinked(host, departed, { isInterrupted, onPeerChange })
-
-  // The holder keeps our links to members open, and reports their state.
+  // The holder keeps our links to members open, and reports their state. It has no links until the
+  // room is joined, so its callback cannot run before `room` exists.
   const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
       // Reconnect a failed link. Use a timer rather than a microtask, so that frames already on
@@ -93,13 +138,9 @@ export async function joinMemberRoom(
     },
     memberLeft: (endpoint) => {
       members.delete(endpoint.connectionId)
-      departed.set(endpoint.connectionId, endpoint)
-      dropDepartedPeers()
+      departed.add(endpoint)
     },
-    interrupted: (isNowInterrupted) => {
-      isInterrupted = isNowInterrupted
-      dropDepartedPeers()
-    },
+    interrupted: (isInterrupted) => departed.setInterrupted(isInterrupted),
     // Without the room we would not learn about revoked members, so stop trusting every member.
     // Updates still go through the log.
     closed: () => {
@@ -116,31 +157,5 @@ export async function joinMemberRoom(
   return () => {
     room.leave()
     holder.close()
-  }
-}
-
-interface DepartureOptions {
-  readonly isInterrupted: boolean
-  onPeerChange(endpoint: Endpoint, isPresent: boolean): void
-}
-
-/** Stops counting departed peers as members, unless they are linked and may only be offline. */
-function dropUnlessLinked(
-  host: FeatureHost,
-  departed: Map<string, Endpoint>,
-  { isInterrupted, onPeerChange }: DepartureOptions,
-): void {
-  for (const endpoint of departed.values()) {
-    const link = getLinks(host).find(endpoint)
-
-    // Only a closed edge states a peer's access, and only such an edge can revoke it.
-    const canBeRevoked = endpoint.access !== undefined
-    const mayOnlyHaveLostEdge = isInterrupted || !canBeRevoked
-    if (link?.isReachable && mayOnlyHaveLostEdge) {
-      continue
-    }
-
-    departed.delete(endpoint.connectionId)
-    onPeerChange(endpoint, false)
   }
 }

@@ -1,4 +1,4 @@
-// `waypost/experimental/react`: the hooks of the experimental features. Each one imports its
+// `waypost/experimental/react`: the hook for agreements, which are experimental. It imports that
 // feature when it is first used.
 
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
@@ -15,19 +15,18 @@ type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 /** The details of an agreement that `useAgreement` returns beside it. */
 type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
-/** `useHandle` opens nothing without a name, but a scope has only one agreement. */
-const UNNAMED = true
+/** `useHandle` waits until it has a name. A scope has only one agreement, so any name will do. */
+const HANDLE_NAME = 'agreement'
 
-type AgreementKind = HandleKind<
+/** Tells `useHandle` how to open an agreement, and when to render again. */
+const AGREEMENTS: HandleKind<
   AgreementScope,
-  typeof UNNAMED,
+  string,
   AgreementOptions,
   Agreement,
   AgreementDetails
->
-
-const AGREEMENTS: AgreementKind = {
-  async open(scope, _, options) {
+> = {
+  async open(scope, _name, options) {
     const code = await loadCode(() => import('../agreement/index.ts'))
     return code.openAgreement(scope, options)
   },
@@ -36,6 +35,7 @@ const AGREEMENTS: AgreementKind = {
     agreement.on('decision', changed),
   ],
   read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
+  // The hook keeps returning a closed agreement, so that its decisions can still be shown.
   isReadableWhenClosed: true,
 }
 
@@ -51,7 +51,6 @@ export function useAgreement<Value = unknown>(
   scope: Pending<AgreementScope>,
   options?: AgreementOptions<Value>,
 ): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
-  return useHandle(AGREEMENTS, scope, UNNAMED, options as AgreementOptions) as ReturnType<
-    typeof useAgreement<Value>
-  >
+  const [agreement, status] = useHandle(AGREEMENTS, scope, HANDLE_NAME, options as AgreementOptions)
+  return [agreement as Agreement<Value> | undefined, status]
 }

@@ -219,7 +219,7 @@ export class Enroller {
    */
   async #retryAfterOtherEdges(edge: EdgeAccess, error: WaypostError): Promise<void> {
     const others = getEdges(this.#host).configured.filter((other) => other !== edge)
-    if (error.cause !== 'identity-conflict' || others.length === 0) {
+    if (!isRefusedAs(error, 'identity-conflict') || others.length === 0) {
       throw error
     }
 
@@ -307,7 +307,18 @@ export class Enroller {
   }
 }
 
-/** True for the refusals after which this client must not go on. */
+/**
+ * True if the edge has refused with this code of its own, which `request` keeps as the `cause`. The
+ * error's `code` is too coarse for that, because several of the edge's codes share one.
+ */
+function isRefusedAs(error: WaypostError, edgeCode: string): boolean {
+  return error.cause === edgeCode
+}
+
+/**
+ * True for the refusals after which this client must not go on. An error's `reason`, if it has one,
+ * is more exact than its `code`.
+ */
 export function isFatal(error: unknown): error is WaypostError {
   const fatal = ['identity-conflict', 'identity-replaced', 'device-removed', 'too-many-devices']
   return error instanceof WaypostError && fatal.includes(error.reason ?? error.code)
@@ -316,10 +327,13 @@ export function isFatal(error: unknown): error is WaypostError {
 /**
  * Resolves to an edge's *verdict*: undefined if it has accepted us, or its refusal if retrying
  * cannot change that. Rejects if the attempt has failed for a reason that may pass.
+ *
+ * A refusal becomes a value because `Promise.any` skips rejections, and a refusal must end the wait
+ * just as an acceptance does.
  */
 function toVerdict(attempt: Promise<void>): Promise<unknown> {
   return attempt.catch((error: WaypostError) => {
-    const isFinal = error.cause === 'token-stale' || isFatal(error)
+    const isFinal = isRefusedAs(error, 'token-stale') || isFatal(error)
     if (!isFinal) {
       throw error
     }

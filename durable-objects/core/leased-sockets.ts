@@ -32,6 +32,12 @@ interface ActiveLease extends Lease {
   readonly isInDoubt?: boolean
 }
 
+/** A socket whose lease is due for renewal. */
+interface Renewal {
+  readonly socket: WebSocket
+  readonly current: ActiveLease
+}
+
 function startLease(lease: Lease): ActiveLease {
   return { ...lease, untilMs: Date.now() + lease.lifetimeMs }
 }
@@ -99,46 +105,60 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /**
-   * Renews a lease, unless the renewal comes too early or from a different peer. Resolves to false
-   * if its token has been revoked.
+   * Renews a lease if it may be renewed now. The result does not say whether it was: the client
+   * learns that over its socket. It is false only if the lease was in doubt and the new token turns
+   * out to be revoked, so that the Worker can refuse the request. Otherwise no token is checked.
    */
   async renew(id: string, lease: Lease): Promise<boolean> {
-    this.closeExpired()
-
-    const [socket] = this.find('leaseId', id)
-    const current = socket && this.#leases.get(socket)
-    if (socket === undefined || current?.peer !== lease.peer) {
-      return true
-    }
-
-    // A renewal must not change the socket's user. Otherwise someone with a stolen device could
-    // renew with their own account, keep what the socket was given as the original user, and be out
-    // of reach of that user's revocations.
-    const { grant } = lease
-    if (grant?.userId !== current.grant?.userId) {
-      this.close(socket, 'token-expired')
-      return true
-    }
-
-    // The renewal has come too early, so we tell the client again when it is due.
-    if (Date.now() < renewAtMs(current)) {
-      this.#announceRenewal(socket)
+    const renewal = this.#admitRenewal(id, lease)
+    if (renewal === undefined) {
       return true
     }
 
     // After a revocation, the new token must be checked too. If that check fails for any reason,
     // the lease is left to expire.
-    if (grant !== undefined && current.isInDoubt) {
-      const status = await this.grants.statusOf(grant)
-      if (status !== 'valid') {
-        return status !== 'revoked'
-      }
+    const { grant } = lease
+    const mustCheckToken = grant !== undefined && renewal.current.isInDoubt
+    const status = mustCheckToken ? await this.grants.statusOf(grant) : 'valid'
+    if (status === 'valid') {
+      this.#completeRenewal(renewal, lease)
     }
 
-    // The socket may have closed while we were checking the grant.
+    return status !== 'revoked'
+  }
+
+  /** Returns undefined unless the lease belongs to the same peer and user, and is due. */
+  #admitRenewal(id: string, lease: Lease): Renewal | undefined {
+    this.closeExpired()
+
+    const [socket] = this.find('leaseId', id)
+    const current = socket && this.#leases.get(socket)
+    if (socket === undefined || current?.peer !== lease.peer) {
+      return undefined
+    }
+
+    // A renewal must not change the socket's user. Otherwise someone with a stolen device could
+    // renew with their own account, keep what the socket was given as the original user, and be out
+    // of reach of that user's revocations.
+    if (lease.grant?.userId !== current.grant?.userId) {
+      this.close(socket, 'token-expired')
+      return undefined
+    }
+
+    // The renewal has come too early, so we tell the client again when it is due.
+    if (Date.now() < renewAtMs(current)) {
+      this.#announceRenewal(socket)
+      return undefined
+    }
+
+    return { socket, current }
+  }
+
+  #completeRenewal({ socket, current }: Renewal, lease: Lease): void {
+    // A socket has no state once it has closed, which it may have while we were checking the grant.
     const state = this.of(socket)
     if (state === undefined) {
-      return true
+      return
     }
 
     this.#replaceLease(socket, startLease(lease))
@@ -148,8 +168,6 @@ export class LeasedSockets<State> extends Sockets<State> {
     if (hasAccessChanged) {
       this.#options.onAccessChanged?.(state, lease)
     }
-
-    return true
   }
 
   /**
@@ -262,6 +280,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   #replaceLease(socket: WebSocket, lease: ActiveLease): void {
+    // This must come first, because reading the attachment restores the stored, old lease.
     const attachment = this.attachmentOf(socket)
     this.#setLease(socket, lease)
     this.attach(socket, attachment)

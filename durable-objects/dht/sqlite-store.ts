@@ -38,6 +38,18 @@ const BEFORE_FIRST_SLOT = -1
 /** Sorts after every key, and also after every slot, because SQLite orders blobs after integers. */
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
+/** The two columns of a primary key: (slot, key) for a record, and (key, peer) for a provider. */
+interface PrimaryKey {
+  readonly first: unknown
+  readonly second: unknown
+}
+
+interface SweptPage {
+  readonly outcome: Omit<Swept, 'next'>
+  /** Undefined if the page extends to the end of the table. */
+  readonly lastRow: PrimaryKey | undefined
+}
+
 export class SqliteShardStore implements ShardStore {
   readonly #storage: DurableObjectStorage
   readonly #tables
@@ -66,10 +78,10 @@ export class SqliteShardStore implements ShardStore {
 
   live(
     key: Key,
-    of: LookupKind,
+    kind: LookupKind,
     nowMs: number,
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
-    const rows = this.#tables.read()?.lookups[of].all({ key })
+    const rows = this.#tables.read()?.lookups[kind].all({ key })
     return rows?.find(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
@@ -157,6 +169,7 @@ export class SqliteShardStore implements ShardStore {
       return NO_STATE
     }
 
+    // The column `one` is only the primary key of the table's single row.
     const { one: _, ...state } = row
     return state
   }
@@ -175,37 +188,60 @@ export class SqliteShardStore implements ShardStore {
   }
 
   /**
-   * Deletes the expired rows among the next `rows` rows after the cursor. It returns the deleted
-   * rows as `gone`, the number of surviving rows as `left`, and the cursor for the next page. A
-   * whole sweep goes through the records, and then through the providers.
+   * Looks at the next `rows` rows after the cursor, and deletes those whose `endsAtMs` has passed.
+   * That can be later than a row's expiry. A whole sweep goes through the records, and then through
+   * the providers. Both use one type of cursor, and ignore the field of it that their table lacks.
    */
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
-    const isRecords = table === 'records'
-    const nextTable: SweepCursor | undefined = isRecords
-      ? { table: 'providers', after: undefined }
-      : undefined
+    return table === 'records'
+      ? this.#sweepRecords(after, rows, nowMs)
+      : this.#sweepProviders(after, rows, nowMs)
+  }
 
-    const statements = this.#tables.read()?.sweep[table]
-    if (statements === undefined) {
-      return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
+  #sweepRecords(after: SweepCursor['after'], rows: number, nowMs: number): Swept {
+    const from = {
+      first: after === undefined ? BEFORE_FIRST_SLOT : SLOTS.indexOf(after.slot),
+      second: after?.key ?? NO_BYTES,
+    }
+    const { outcome, lastRow } = this.#sweepPage('records', from, rows, nowMs)
+    if (lastRow === undefined) {
+      return { ...outcome, next: { table: 'providers', after: undefined } }
     }
 
-    // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for
-    // providers.
-    const { slot, key = NO_BYTES, peer = NO_BYTES } = after ?? {}
-    const from = isRecords
-      ? { first: slot ? SLOTS.indexOf(slot) : BEFORE_FIRST_SLOT, second: key }
-      : { first: key, second: peer }
+    const slot = SLOTS[lastRow.first as number] as Slot
+    const key = lastRow.second as Key
+    return { ...outcome, next: { table: 'records', after: { slot, key, peer: NO_BYTES } } }
+  }
 
-    // `last` is the last row of this page. Without one, the page extends to the end of the table.
-    const last: { first: unknown; second: unknown } | undefined = statements.last.get({
-      ...from,
-      skipped: rows - 1,
-    })
+  #sweepProviders(after: SweepCursor['after'], rows: number, nowMs: number): Swept {
+    const from = { first: after?.key ?? NO_BYTES, second: after?.peer ?? NO_BYTES }
+    const { outcome, lastRow } = this.#sweepPage('providers', from, rows, nowMs)
+    if (lastRow === undefined) {
+      return { ...outcome, next: undefined }
+    }
+
+    const key = lastRow.first as Key
+    const peer = lastRow.second as Uint8Array
+    return { ...outcome, next: { table: 'providers', after: { slot: 'value', key, peer } } }
+  }
+
+  /** Sweeps the `rows` rows that follow the primary key `from`. */
+  #sweepPage(
+    table: SweepCursor['table'],
+    from: PrimaryKey,
+    rows: number,
+    nowMs: number,
+  ): SweptPage {
+    const statements = this.#tables.read()?.sweep[table]
+    if (statements === undefined) {
+      return { outcome: { gone: [], left: 0, earliestEndMs: NEVER }, lastRow: undefined }
+    }
+
+    const lastRow: PrimaryKey | undefined = statements.last.get({ ...from, skipped: rows - 1 })
     const range = {
       ...from,
-      lastFirst: last?.first ?? LAST_BYTES,
-      lastSecond: last?.second ?? LAST_BYTES,
+      lastFirst: lastRow?.first ?? LAST_BYTES,
+      lastSecond: lastRow?.second ?? LAST_BYTES,
       nowMs,
     }
 
@@ -215,15 +251,7 @@ export class SqliteShardStore implements ShardStore {
       statements.remove.run(range)
     }
 
-    const page = { gone, left: remaining?.count ?? 0, earliestEndMs: remaining?.endMs ?? NEVER }
-    if (last === undefined) {
-      return { ...page, next: nextTable }
-    }
-
-    // One cursor type serves both tables, so the field that this table lacks gets a dummy value.
-    const lastRow = isRecords
-      ? { slot: SLOTS[last.first as number], key: last.second, peer: NO_BYTES }
-      : { slot: 'value', key: last.first, peer: last.second }
-    return { ...page, next: { table, after: lastRow as SweepCursor['after'] } }
+    const outcome = { gone, left: remaining?.count ?? 0, earliestEndMs: remaining?.endMs ?? NEVER }
+    return { outcome, lastRow }
   }
 }

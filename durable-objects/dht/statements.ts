@@ -1,6 +1,6 @@
 // The prepared SQL statements with which sqlite-store.ts reads and writes the tables of a DHT
 // shard. schema.ts describes those tables. A record's *slot* is its kind, as an index into `SLOTS`,
-// and a *sweep* deletes a table's expired rows one page at a time.
+// and a *sweep* deletes a table's rows that are due for deletion, one page at a time.
 
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
@@ -131,7 +131,7 @@ interface QuotaColumns {
 
 /**
  * Prepares the statements that sweep one page of a table. They find the page's last row, count the
- * rows that stay, and list and delete the expired rows.
+ * rows that stay, and list and delete those whose `endsAtMs` has passed.
  */
 function sweepStatements(
   db: Database,

@@ -286,8 +286,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     // A room reports its members' rights only on a *closed* edge, which restricts access. An *open*
     // edge admits everyone, so there are no rights to take away.
-    const isEdgeOpen = access === undefined
-    if (isEdgeOpen || isReservedName(room.name)) {
+    const admitsEveryone = access === undefined
+    if (admitsEveryone || isReservedName(room.name)) {
       return
     }
 

@@ -46,7 +46,7 @@ export const ROOMS = 'room-keys/rooms/'
 export const INTENTS = 'room-keys/intents/'
 
 export const intentKey = (room: string) => INTENTS + room
-export const roomKey = (room: string) => ROOMS + room
+export const roomRowKey = (room: string) => ROOMS + room
 // The user id is quoted as JSON, so that no user's folder is a prefix of another's, even if an id
 // contains a slash.
 export const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`

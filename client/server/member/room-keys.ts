@@ -45,7 +45,7 @@ import {
   intentKey,
   ROOMS,
   type RoomRow,
-  roomKey,
+  roomRowKey,
   SWEEP,
   type Sweep,
 } from './room-key-records.ts'
@@ -101,7 +101,7 @@ export class RoomKeys {
     return this.#runExclusively(room, async () => {
       await this.#invalidateKeysIfRestored()
 
-      if (!isPaid && this.#readRow(roomKey(room)) === undefined) {
+      if (!isPaid && this.#readRow(roomRowKey(room)) === undefined) {
         return { due: 'room' }
       }
 
@@ -159,9 +159,9 @@ export class RoomKeys {
    */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
-      const known = this.#readRow<RoomRow>(roomKey(room))
+      const known = this.#readRow<RoomRow>(roomRowKey(room))
       if (known !== undefined) {
-        this.#ports.store.write(new Map([[roomKey(room), encodeRow({ ...known, roles: [] })]]))
+        this.#ports.store.write(new Map([[roomRowKey(room), encodeRow({ ...known, roles: [] })]]))
       }
 
       await remove()
@@ -256,7 +256,7 @@ export class RoomKeys {
 
     for (const before of this.#holders(userId, onlyRoom)) {
       const { room } = before
-      const generation = this.#readRow<RoomRow>(roomKey(room))?.generation
+      const generation = this.#readRow<RoomRow>(roomRowKey(room))?.generation
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
       if (holder !== before) {
         changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
@@ -297,7 +297,7 @@ export class RoomKeys {
     const changes: Changes = new Map()
     for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
       const holder = decodeCbor(bytes)[0] as HolderRow
-      const generation = this.#readRow<RoomRow>(roomKey(holder.room))?.generation
+      const generation = this.#readRow<RoomRow>(roomRowKey(holder.room))?.generation
       if (isObsolete(holder, generation, nowMs())) {
         changes.set(key, undefined)
       }
@@ -376,7 +376,7 @@ export class RoomKeys {
    * members of a room can fetch the next key without our opening a socket to the document.
    */
   async #findEpoch({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
-    const known = this.#readRow<RoomRow>(roomKey(room))
+    const known = this.#readRow<RoomRow>(roomRowKey(room))
     if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
       return this.#syncRoster(room, role)
     }
@@ -391,7 +391,7 @@ export class RoomKeys {
   /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
   #syncRoster(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
-      const known = this.#readRow<RoomRow>(roomKey(room))
+      const known = this.#readRow<RoomRow>(roomRowKey(room))
 
       if (known === undefined) {
         await this.#ports.safeguard.addRoom(room)
@@ -408,7 +408,7 @@ export class RoomKeys {
       }
 
       const row = encodeRow({ ...roster.epoch, readAtMs: this.#ports.nowMs() })
-      const changes: Changes = new Map([[roomKey(room), row]])
+      const changes: Changes = new Map([[roomRowKey(room), row]])
 
       if (mustRotate) {
         changes.set(intentKey(room), undefined)

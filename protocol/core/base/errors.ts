@@ -101,13 +101,13 @@ export class WaypostError extends Error {
   declare static onError: ((code: ErrorCode) => void) | undefined
   override readonly name = 'WaypostError'
   /** Identifies the kind of failure. */
-  readonly code: ErrorCode
+  declare readonly code: ErrorCode
   /** The exact cause of an error about an identity or a user, such as `device-removed`. */
   declare readonly reason: ErrorReason | undefined
   /** Advice for the developer. `message` only says what happened, so it can be shown to users. */
-  readonly hint: string
+  declare readonly hint: string
   /** How long to wait before trying again, if the edge specified a delay. */
-  readonly retryAfterMs: number | undefined
+  declare readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   declare readonly messageId?: string
   /**
@@ -143,11 +143,14 @@ export class WaypostError extends Error {
     super(problem, options)
 
     // Consoles show the stack of an uncaught error, but not always its fields.
-    this.stack += `\nHint: ${hint}`
+    if (hint) {
+      this.stack += `\nHint: ${hint}`
+    }
+
     WaypostError.onError?.(code)
     this.code = code
-    this.reason = options.reason
     this.hint = hint
     this.retryAfterMs = retryAfterMs
+    this.reason = options.reason
   }
 }

@@ -7,6 +7,10 @@
 //
 // A *room-wide* message is for all members. It travels as a *copy* over each member's link, as a
 // *frame* in the log, or both. An *addressed* message is for one member, and always takes the link.
+//
+// A sender numbers its room-wide messages, separately for each priority. Each such sequence is a
+// *stream*. A message that can no longer be delivered is *lost*, and a frame without data, called a
+// *loss report*, takes its place in the log.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -20,7 +24,10 @@ export const RECIPIENT_BYTES_MAX = 24
 interface LinkPosition {
   /** The index of the message's priority. Each priority has its own order. */
   readonly stream: number
-  /** True if none of the sender's earlier room-wide messages in this stream is meant for us. */
+  /**
+   * True if the receiver need not wait for earlier room-wide messages in this stream, because none
+   * of them was meant for it.
+   */
   readonly isFirst: boolean
 }
 
@@ -35,7 +42,10 @@ interface AddressedPosition extends LinkPosition {
   readonly kind: 'addressed'
   /** The number of the room-wide message that precedes it, or 0 if there is none. */
   readonly after: number
-  /** The random number by which the sender's frames will refer to us. */
+  /**
+   * The random number by which the sender's frames will name the receiver. All members read those
+   * frames, and the alias hides from them who is getting addressed messages.
+   */
   readonly alias: number
 }
 
@@ -47,16 +57,16 @@ export type Recipient = number | string
 /** The plaintext of a reliable frame in the log. */
 export interface LoggedMessage {
   /**
-   * The number of the sender's previous frame in this stream, or of a later message that is lost.
-   * The numbers in between were sent only over links.
+   * The number of the sender's previous frame in this stream. The numbers in between were sent only
+   * over links. A loss report is marked by having its own number here.
    */
   readonly previous: number
   /**
-   * The members that must wait for their copy of this message over the link. If the message itself
-   * is lost, these are the members that may lack it.
+   * The members for which this frame does not deliver the message. They must wait for their copy
+   * over the link. In a loss report no copy is coming, so they may have missed the message.
    */
   readonly byLink: readonly Recipient[]
-  /** Undefined in a placeholder, which stands for a message that travels only over links. */
+  /** Undefined in a loss report, and in a placeholder for a message that takes only links. */
   readonly data: Uint8Array | undefined
   /**
    * The sender's encoded presence, in its first frame. The log does not hold presence, so a member

@@ -4,6 +4,8 @@
 // *host* (client/core/room/key-session.ts) does both, with keys that it requests from the machine.
 // An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
 // the room's log. Members are identified by their *member hashes*, which are new for each join.
+//
+// A `token` is an id that the host gives to its request for a key. The answer carries the same one.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -20,7 +22,7 @@ export interface SendingRule {
   readonly withoutFormerMembers: boolean
 }
 
-/** A request for a key with which to seal a frame. The answer carries the same `token`. */
+/** A sender on this client that is waiting for a key with which to seal its frame. */
 export interface WaitingSender extends SendingRule {
   readonly token: number
   readonly frameKind: FrameKind
@@ -73,6 +75,7 @@ export type RoomKeyInput =
   | {
       readonly kind: 'requestSettled'
       readonly to: string
+      /** The id of the key that we asked for, or `CURRENT` (messages.ts) for the current one. */
       readonly wanted: string
       readonly isDelivered: boolean
     }
@@ -95,15 +98,23 @@ export type RoomKeyEffect =
       readonly token: number
       /** Undefined for an unreliable frame that cannot be sent now. */
       readonly key: FrameKey | undefined
+      /**
+       * The last join or record that we have seen in the log. It goes into the frame's header, so
+       * that a newcomer can tell whether the frame was sealed before we knew of it.
+       */
       readonly seen: LogPosition
     }
   /** Publish our presence again, so that the roster no longer depends on an old key. */
   | { readonly kind: 'resealPresence' }
-  /** Time one cryptographic operation, and report the result as `measured`. */
+  /**
+   * Time one cryptographic operation, and report the result as `measured`. On an overloaded device,
+   * the machine waits longer for other members.
+   */
   | { readonly kind: 'measure' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
 export interface RoomKeyOptions {
+  /** Identifies the room and its network, and binds the keys to them. See `roomTag`. */
   readonly tag: Uint8Array
   /** Our own member hash. */
   readonly self: string

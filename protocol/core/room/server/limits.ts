@@ -48,8 +48,8 @@ export const CREDENTIALS_BYTES_MAX = 128
 // ---- the log ------------------------------------------------------------------------------------
 
 /**
- * How long the log keeps an entry. This is twice as long as a silent member can stay in the room.
- * A member that returns later sees a gap.
+ * How long the log keeps an entry. This is twice as long as a silent member can stay in the room
+ * with the default PRESENCE_TIMEOUT_MS. A member that returns later sees a gap.
  */
 export const LOG_RETENTION_MS = 90_000
 
@@ -81,8 +81,8 @@ export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_
 
 /**
  * A peer without the right to send still takes part in replacing the room key, by appending an
- * *epoch record*. This limits how often it may do so. An honest connection needs a fifth of this
- * rate, and further records are refused.
+ * *epoch record*. Records beyond this rate are refused. An honest connection needs only a fifth of
+ * it.
  */
 export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
 
