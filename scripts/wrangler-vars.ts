@@ -1,17 +1,12 @@
 // Checks that the [vars] section of a configuration file contains only valid settings and no
 // secrets.
 
-import { AGREEMENT_LOG_LIMITS } from '../protocol/agreement/settings.ts'
-import { REQUEST_LIMITS } from '../protocol/core/edge/rate-limit/limits.ts'
 import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
 import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
-import { SHARD_LIMITS } from '../protocol/dht/shard/config.ts'
-import { MAILBOX_LIMITS } from '../protocol/mail/mailbox/config.ts'
-import { TOPIC_LIMITS } from '../protocol/topics/relay/limits.ts'
 import type { Env } from '../workers/core/feature.ts'
 import { withCore } from '../workers/core/index.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
@@ -56,29 +51,10 @@ export function invalidSettings(vars: Readonly<Record<string, unknown>>): readon
   return problemsInVars(Object.fromEntries(meantForEdge))
 }
 
-/** Constants that an operator may take for settings. */
-const FIXED_LIMITS = [
-  ...[AGREEMENT_LOG_LIMITS, MAILBOX_LIMITS, REQUEST_LIMITS, SHARD_LIMITS, TOPIC_LIMITS].flatMap(
-    Object.keys,
-  ),
-  'DOCUMENT_CHECKPOINT_ENTRIES',
-  'PRIVATE_KEY_TICKS',
-  'PUSH_SERVICES',
-  'RATE_LIMIT_LOCAL',
-  'TURN_API_BASE',
-  'TURN_LIFETIME_MS',
-  'VOUCH_AFTER_MS',
-  'Y_WEBSOCKET_IDLE_DAYS',
-]
-
 /** Returns an error message if the name is not a setting, but was probably meant as one. */
 function mistakeIn(name: string, vars: object = {}): string | undefined {
   if (name in SETTINGS) {
     return undefined
-  }
-
-  if (FIXED_LIMITS.includes(name)) {
-    return `${name} is fixed, and cannot be set`
   }
 
   // An application may have a var such as ORIGIN. If it sets ORIGINS too, it has not confused them.

@@ -26,7 +26,7 @@ export const HINTS = {
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
-    'Try again when the peer is back. Only `waypost.channel()` with `features: [mail]` waits for it.',
+    'Try again when the peer is back. Only `waypost.channel()` waits, with `features: [mail]` and `auth` or an `identity`.',
   declined: 'The peer rejected the request, or could not answer it.',
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',

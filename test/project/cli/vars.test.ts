@@ -38,15 +38,14 @@ describe('the vars of a configuration file', () => {
   })
 
   it.each([invalidSettings, selfHostingProblems])(
-    "tells an application's own vars from misspelt settings and fixed limits (%#)",
+    "tells an application's own vars from misspelt settings (%#)",
     (check) => {
       expect(check({ APP_ORIGIN: 'https://app.example', DATABASE_URL: 'db' })).toEqual([])
       expect(check({ ORIGIN: 'mine', ORIGINS: 'https://app.example' })).toEqual([])
-      expect(check({ ORIGIN: '', ORIGNIS: '', origins: '', MAILBOX_BYTES_MAX: 1 })).toEqual([
+      expect(check({ ORIGIN: '', ORIGNIS: '', origins: '' })).toEqual([
         expect.stringContaining('ORIGIN is no setting of this edge; write ORIGINS'),
         expect.stringContaining('ORIGNIS is no setting of this edge; write ORIGINS'),
         expect.stringContaining('origins is no setting of this edge; write ORIGINS'),
-        'MAILBOX_BYTES_MAX is fixed, and cannot be set',
       ])
     },
   )
