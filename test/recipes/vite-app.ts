@@ -8,6 +8,7 @@ import { svelte } from '@sveltejs/vite-plugin-svelte'
 import vue from '@vitejs/plugin-vue'
 import { build, createServer, type InlineConfig, preview } from 'vite'
 import { packageSources } from '../../scripts/package-sources.ts'
+import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
 import { GENERATED } from './setup.ts'
 

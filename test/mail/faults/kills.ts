@@ -53,7 +53,7 @@ class Person {
   /** Starts the client's process, which sends numbered messages to these peers. */
   up(url: string, directory: string, peers: readonly Person[]): void {
     const numbers = Object.fromEntries(peers.map(({ id }) => [id, this.#record.next(this.id, id)]))
-    const path = join(root, 'test', 'mail', 'person.ts')
+    const path = join(root, 'test', 'mail', 'support', 'person.ts')
     const args = ['--disable-warning=ExperimentalWarning', path, url, directory, this.#name]
     const child = spawn(process.execPath, [...args, JSON.stringify(numbers)], {
       cwd: root,
