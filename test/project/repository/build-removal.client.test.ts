@@ -42,6 +42,10 @@ it('builds the package and carries a message with all features removed', async (
     expect(existsSync(join(copy, 'dist', file)), file).toBe(true)
   }
 
+  // The entry point of every test edge imports this file.
+  const overrides = 'test/support/limit-overrides.ts'
+  cpSync(join(root, overrides), join(copy, overrides))
+
   const edge = await LocalEdge.start({ repository: copy })
   onTestFinished(() => edge.stop())
   writeFileSync(join(copy, 'chat.js'), CHAT)
