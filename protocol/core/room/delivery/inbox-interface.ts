@@ -15,10 +15,7 @@ interface FramePosition {
 
 export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
-  /**
-   * The number of the sender's previous frame. If it equals `number`, the sender is reporting that
-   * this message is lost.
-   */
+  /** The number of the sender's previous frame. See also `isLossReport` in messages.ts. */
   readonly previous: number
   /**
    * The members that must wait for their copy over the link. If the message is lost, these are the

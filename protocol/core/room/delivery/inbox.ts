@@ -33,6 +33,7 @@ import type {
   UnreliableFrame,
 } from './inbox-interface.ts'
 import { IncomingStream, type WaitingMessage } from './incoming-stream.ts'
+import { isLossReport } from './messages.ts'
 
 export type { InboxEffect, InboxInput } from './inbox-interface.ts'
 
@@ -68,13 +69,13 @@ interface SenderState<Message> {
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #connectionId: string
   readonly #senders = new Map<string, SenderState<Message>>()
-  readonly #former = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
+  readonly #formerSenders = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
   /** The streams that wait for a missing message, and since when. */
-  readonly #stuck = new Map<IncomingStream<Message>, number>()
+  readonly #waitingSinceMs = new Map<IncomingStream<Message>, number>()
   #waitingBytes = 0
   /** How often we have missed a part of the log, and when that last happened. */
   #logGaps = 0
-  #gapAtMs = -NEVER
+  #lastLogGapAtMs = -NEVER
   #isOnline = false
   #nowMs = 0
   #effects: InboxEffect<Message>[] = []
@@ -85,7 +86,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   get wakeAtMs(): number | undefined {
     let next = NEVER
-    for (const [stream, sinceMs] of this.#stuck) {
+    for (const [stream, sinceMs] of this.#waitingSinceMs) {
       next = Math.min(next, sinceMs + this.#maxWaitMs(stream, sinceMs))
     }
 
@@ -114,7 +115,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#setOnline(input.isOnline)
       case 'logGap':
         this.#logGaps++
-        this.#gapAtMs = this.#nowMs
+        this.#lastLogGapAtMs = this.#nowMs
         return
       case 'removed':
         return this.#remove(input.sender, input)
@@ -129,10 +130,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   /** Returns the state of a sender, which is revived if it had left, and created if it is new. */
   #senderState(id: string): SenderState<Message> {
-    const known = this.#senders.get(id) ?? this.#former.get(id)
+    const known = this.#senders.get(id) ?? this.#formerSenders.get(id)
     const sender = known ?? { streams: [], alias: undefined, unreliableCounter: 0 }
 
-    this.#former.delete(id)
+    this.#formerSenders.delete(id)
     this.#senders.set(id, sender)
     return sender
   }
@@ -153,16 +154,16 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const index of PRIORITIES.keys()) {
       const stream = this.#stream(id, index)
       if (isBlocked) {
-        stream.start = 'anywhere'
+        stream.start = 'blocked'
       }
 
-      while (this.#stuck.has(stream)) {
+      while (this.#waitingSinceMs.has(stream)) {
         this.#skipGap(stream)
       }
     }
 
     this.#senders.delete(id)
-    this.#former.set(id, sender)
+    this.#formerSenders.set(id, sender)
   }
 
   #close(): void {
@@ -170,7 +171,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#remove(id, { isBlocked: false })
     }
 
-    for (const stream of [...this.#former.values()].flatMap(({ streams }) => streams)) {
+    for (const stream of [...this.#formerSenders.values()].flatMap(({ streams }) => streams)) {
       stream.start = 'unknown'
     }
 
@@ -185,27 +186,19 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
     const stream = this.#stream(sender, position.stream)
-    const previous = position.kind === 'addressed' ? position.after : position.number - 1
-
-    // Nothing before this message is meant for us, so the stream starts here.
-    if (position.isFirst || stream.start === 'anywhere') {
-      stream.next = Math.max(stream.next, previous + 1)
-      stream.start = 'known'
-    }
 
     if (position.kind === 'roomWide') {
-      stream.highestByLink = Math.max(stream.highestByLink, position.number)
-      this.#addWaiting(stream, {
-        number: position.number,
-        previous,
-        source: 'link',
-        message,
-        cost: 0,
-      })
+      const { number, isFirst } = position
+      const previous = number - 1
+      stream.startAfterIfFirst(previous, isFirst)
+      stream.highestByLink = Math.max(stream.highestByLink, number)
+      this.#addWaiting(stream, { number, previous, source: 'link', message, cost: 0 })
     } else {
-      this.#senderState(sender).alias = position.alias
-      stream.highestByLink = Math.max(stream.highestByLink, previous)
-      stream.addressed.push({ after: previous, message, arrivedAtMs: this.#nowMs })
+      const { after, isFirst, alias } = position
+      stream.startAfterIfFirst(after, isFirst)
+      stream.highestByLink = Math.max(stream.highestByLink, after)
+      stream.addressed.push({ after, message, arrivedAtMs: this.#nowMs })
+      this.#senderState(sender).alias = alias
     }
 
     this.#deliverReady(stream)
@@ -215,20 +208,17 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #receiveFrame(frame: ReceivedFrame<Message>): void {
     const { number, previous, message } = frame
     const stream = this.#stream(frame.sender, frame.stream)
-    stream.logGaps = this.#logGaps
+    stream.logGapsAtLastFrame = this.#logGaps
 
     const { alias } = this.#senderState(frame.sender)
     const namesUs = frame.byLink.some((name) => name === alias || name === this.#connectionId)
-
-    // A frame that names itself as its predecessor reports that its message is lost.
-    const isLost = previous === number
-
+    const isLost = isLossReport(frame)
     const wasSkipped = number >= stream.skipped.from && number <= stream.skipped.through
 
     if (stream.start !== 'known') {
       // This is the first frame that we see, so the earlier numbers are from before our join, and
-      // we skip them. A loss report has its own number as `previous`. If it names us, we skip only
-      // up to the number before it, so that the loss is still reported.
+      // we skip them. If this frame reports a loss that concerns us, we stop just before it, so
+      // that the application hears of that loss.
       const through = isLost && namesUs ? number - 1 : previous
       stream.skipped = { from: stream.next, through }
       stream.next = Math.max(stream.next, through + 1)
@@ -240,12 +230,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#reportLoss(stream)
     }
 
-    const isAwaited = namesUs && !isLost
+    const mustAwaitCopy = namesUs && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
     this.#addWaiting(stream, {
       number,
       previous,
-      source: isAwaited ? 'awaited' : 'log',
+      source: mustAwaitCopy ? 'awaitsCopy' : 'log',
       message,
       cost,
     })
@@ -254,8 +244,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #enforceMemoryLimit(): void {
-    while (this.#waitingBytes > WAITING_BYTES_MAX && this.#stuck.size > 0) {
-      const heaviest = [...this.#stuck.keys()].reduce((largest, stream) =>
+    while (this.#waitingBytes > WAITING_BYTES_MAX && this.#waitingSinceMs.size > 0) {
+      const heaviest = [...this.#waitingSinceMs.keys()].reduce((largest, stream) =>
         stream.waitingBytes > largest.waitingBytes ? stream : largest,
       )
       this.#skipGap(heaviest)
@@ -323,7 +313,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       const isRepeat = head.number < stream.next
       const lacksPredecessor = head.previous >= stream.next
       // The frame has told us to wait for the copy, and the link has not reached that number yet.
-      const isCopyComing = head.source === 'awaited' && stream.highestByLink < head.number
+      const isCopyComing = head.source === 'awaitsCopy' && stream.highestByLink < head.number
       if (!isRepeat && (lacksPredecessor || isCopyComing)) {
         break
       }
@@ -337,9 +327,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const isEmpty = stream.head === undefined && stream.addressed.length === 0
     const hasProgressed = stream.next !== nextBefore
     if (isEmpty) {
-      this.#stuck.delete(stream)
-    } else if (hasProgressed || !this.#stuck.has(stream)) {
-      this.#stuck.set(stream, this.#nowMs)
+      this.#waitingSinceMs.delete(stream)
+    } else if (hasProgressed || !this.#waitingSinceMs.has(stream)) {
+      this.#waitingSinceMs.set(stream, this.#nowMs)
     }
   }
 
@@ -366,7 +356,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     if (message !== undefined) {
       stream.lastDelivered = number
       this.#emit('deliver', message)
-    } else if (source === 'awaited') {
+    } else if (source === 'awaitsCopy') {
       // We have only the placeholder, and the copy that it promised will not come.
       this.#reportLoss(stream)
     }
@@ -396,35 +386,35 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** Returns how long a stream waits for the message that holds it up. */
   #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
     const { head } = stream
-    const waitsOnlyForCopy = head?.source === 'awaited' && head.previous < stream.next
+    const waitsOnlyForCopy = head?.source === 'awaitsCopy' && head.previous < stream.next
     if (waitsOnlyForCopy) {
       // A placeholder can stand for a message of many megabytes, so we normally wait as long as the
       // link would keep trying. If we have recently missed a part of the log, however, the sender
       // may have seen us leave and dropped our copy, so we use the shorter wait.
       const isPlaceholder = head.message === undefined
-      const mayBeDropped = sinceMs < this.#gapAtMs + LATE_WAIT_MS
+      const mayBeDropped = sinceMs < this.#lastLogGapAtMs + LATE_WAIT_MS
       return isPlaceholder && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
     }
 
     // If the log has a later frame of this stream, or has had a gap since the last one, it has
     // probably lost the missing message.
     const hasLogMovedOn = head !== undefined && head.source !== 'link'
-    const seemsLost = hasLogMovedOn || stream.logGaps < this.#logGaps
+    const seemsLost = hasLogMovedOn || stream.logGapsAtLastFrame < this.#logGaps
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
   }
 
   /** All waits begin again, because their length depends on whether we are online. */
   #setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
-    for (const stream of this.#stuck.keys()) {
-      this.#stuck.set(stream, this.#nowMs)
+    for (const stream of this.#waitingSinceMs.keys()) {
+      this.#waitingSinceMs.set(stream, this.#nowMs)
     }
   }
 
   #expire(): void {
     // If a stream stops at another gap after `#skipGap`, it is added to the end of the map again,
     // so this loop visits it once more.
-    for (const [stream, sinceMs] of this.#stuck) {
+    for (const [stream, sinceMs] of this.#waitingSinceMs) {
       if (sinceMs + this.#maxWaitMs(stream, sinceMs) > this.#nowMs) {
         continue
       }
@@ -438,7 +428,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         stream.addressed.at(0)?.arrivedAtMs ?? NEVER,
       )
       if (arrivedAtMs < NEVER) {
-        this.#stuck.set(stream, Math.max(sinceMs, arrivedAtMs))
+        this.#waitingSinceMs.set(stream, Math.max(sinceMs, arrivedAtMs))
       }
     }
   }
@@ -463,7 +453,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       }
     }
 
-    this.#stuck.delete(stream)
+    this.#waitingSinceMs.delete(stream)
     this.#deliverReady(stream)
   }
 
@@ -472,7 +462,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const isAlreadyReported = this.#effects.some(
       (effect) => effect.kind === 'missed' && effect.sender === sender,
     )
-    if (start !== 'anywhere' && !isAlreadyReported) {
+    if (start !== 'blocked' && !isAlreadyReported) {
       this.#effects.push({ kind: 'missed', sender })
     }
   }

@@ -12,8 +12,8 @@ export interface WaitingMessage<Message> {
   readonly number: number
   /** The message that must be delivered first. The numbers in between may be skipped. */
   readonly previous: number
-  /** Where it came from. `awaited` is a frame that tells us to wait for the copy. */
-  readonly source: 'link' | 'log' | 'awaited'
+  /** Where it came from. `awaitsCopy` is a frame that tells us to wait for the copy. */
+  readonly source: 'link' | 'log' | 'awaitsCopy'
   readonly message: Message | undefined
   /** The number of bytes that count against the inbox's memory limit. */
   readonly cost: number
@@ -33,10 +33,10 @@ export class IncomingStream<Message> {
   next = 1
   /**
    * Whether we know the number of the sender's first message that is meant for us. It is `unknown`
-   * until the first message after our join. It is `anywhere` after we have blocked the sender,
+   * until the first message after our join. It is `blocked` after we have blocked the sender,
    * which means that the stream resumes at whichever message comes next, and reports no loss.
    */
-  start: 'known' | 'unknown' | 'anywhere' = 'unknown'
+  start: 'known' | 'unknown' | 'blocked' = 'unknown'
   /** The numbers that we skipped because the first frame that we saw came after them. */
   skipped = { from: 0, through: 0 }
   /** The number of the last room-wide message that was given to the application. */
@@ -50,7 +50,7 @@ export class IncomingStream<Message> {
    * The inbox's count of gaps in the log, as it was when this stream's last frame arrived. If the
    * count has grown since, the log may have lost a frame of this stream.
    */
-  logGaps = 0
+  logGapsAtLastFrame = 0
   readonly addressed = new Queue<AddressedMessage<Message>>()
   readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()
   /** The total cost of the waiting room-wide messages. */
@@ -64,6 +64,17 @@ export class IncomingStream<Message> {
   /** The waiting room-wide message with the lowest number. */
   get head(): WaitingMessage<Message> | undefined {
     return this.waitingByNumber.get(this.#lowestNumber)
+  }
+
+  /**
+   * Called for each message on the link. The stream starts with that message if the sender says
+   * that nothing before it is meant for us, or if we had blocked the sender.
+   */
+  startAfterIfFirst(previous: number, isFirst: boolean): void {
+    if (isFirst || this.start === 'blocked') {
+      this.next = Math.max(this.next, previous + 1)
+      this.start = 'known'
+    }
   }
 
   /** Adds a waiting message, or replaces the one with the same number. */

@@ -1,16 +1,12 @@
 // The information that a sender attaches to its messages in a room, so that receivers can put them
 // in order. README.md explains the protocol.
 //
-// This information is called a *position*. On a link, it is a CBOR array that precedes the
-// application's message. In the room's *log*, which the edge forwards to all members, the stream
-// and the number are in the signed header of the frame, and the rest is in its plaintext.
+// A sender numbers its messages to the whole room, separately for each priority (or *stream*). Such
+// a message can reach a member in two ways, and each has its own format:
 //
-// A *room-wide* message is for all members. It travels as a *copy* over each member's link, as a
-// *frame* in the log, or both. An *addressed* message is for one member, and always takes the link.
-//
-// A sender numbers its room-wide messages, separately for each priority. Each such sequence is a
-// *stream*. A message that can no longer be delivered is *lost*, and a frame without data, called a
-// *loss report*, takes its place in the log.
+// - Over the member's link, prefixed with a `Position`. Messages to one member also go this way.
+// - Through the room's log, as a `LoggedMessage`. The stream and the number are then in the signed
+//   header of the frame.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -31,7 +27,7 @@ interface LinkPosition {
   readonly isFirst: boolean
 }
 
-/** The position of a copy of a room-wide message. */
+/** The position of a message to the whole room. */
 interface CopyPosition extends LinkPosition {
   readonly kind: 'roomWide'
   readonly number: number
@@ -58,12 +54,12 @@ export type Recipient = number | string
 export interface LoggedMessage {
   /**
    * The number of the sender's previous frame in this stream. The numbers in between were sent only
-   * over links. A loss report is marked by having its own number here.
+   * over links. See also `isLossReport`.
    */
   readonly previous: number
   /**
-   * The members for which this frame does not deliver the message. They must wait for their copy
-   * over the link. In a loss report no copy is coming, so they may have missed the message.
+   * The members for which this frame does not deliver the message. They must wait for it on
+   * their links, or report it as missed if this frame is a loss report.
    */
   readonly byLink: readonly Recipient[]
   /** Undefined in a loss report, and in a placeholder for a message that takes only links. */
@@ -73,6 +69,14 @@ export interface LoggedMessage {
    * that reads the frame after its sender has left could not learn it otherwise.
    */
   readonly presence?: Uint8Array | undefined
+}
+
+/**
+ * True if a frame reports that its message can no longer be delivered. Such a frame has no data,
+ * and is marked by naming itself as its predecessor.
+ */
+export function isLossReport(frame: { number: number; previous: number }): boolean {
+  return frame.previous === frame.number
 }
 
 /** Prefixes an encoded message with its position. */

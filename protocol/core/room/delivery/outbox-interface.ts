@@ -19,11 +19,8 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /**
-   * A member has joined. `stay` identifies this membership, and differs each time that the member's
-   * application joins the room.
-   */
-  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
+  /** A member has joined. `membershipId` differs each time that its application joins. */
+  | { readonly kind: 'added'; readonly member: string; readonly membershipId: string }
   /** `hasTimedOut` is true if the member did not reconnect in time. */
   | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
   /**

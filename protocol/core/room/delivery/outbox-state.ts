@@ -10,7 +10,7 @@ import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
 
 export interface SendRequest {
-  /** Identifies the call. Tokens count up from 1. */
+  /** Identifies the call, and is passed back with its outcome. Tokens count up from 1. */
   readonly token: number
   /** The index of the message's priority in `PRIORITIES`. */
   readonly stream: number
@@ -49,7 +49,7 @@ interface MemberStream {
 export interface OutboxMember {
   readonly id: string
   /** Differs each time that the member's application joins the room. */
-  readonly stay: string
+  readonly membershipId: string
   /** A random number by which our frames name the member, without revealing it to the others. */
   readonly alias: number
   readonly streams: readonly MemberStream[]
@@ -89,7 +89,7 @@ export interface RetainedMessage extends SendRequest {
    */
   previous?: number
   /** The id of the current attempt to append it. */
-  append?: number | undefined
+  attemptId?: number | undefined
 }
 
 /**
@@ -174,15 +174,15 @@ export const HANDED_OVER = 0
  */
 export interface Handover {
   readonly streams: readonly OutgoingStream[]
-  /** For each member's `stay`, the first number in each stream that is meant for that member. */
-  readonly firsts: ReadonlyMap<string, readonly number[]>
+  /** By `membershipId`, the first number in each stream that is meant for that member. */
+  readonly firstNumbers: ReadonlyMap<string, readonly number[]>
 }
 
 /** Returns the state for a first join. Its messages are numbered from `count + 1`. */
 export function newHandover(count: number): Handover {
   return {
     streams: PRIORITIES.map(() => ({ count, lastLogged: 0, dueThrough: 0, retained: new Map() })),
-    firsts: new Map(),
+    firstNumbers: new Map(),
   }
 }
 
@@ -201,7 +201,7 @@ export function copyForHandover({ count, lastLogged, retained }: OutgoingStream)
 
     // The log never gets the content of a bulky message, so it need not stay in memory.
     const data = message.isBulky ? NO_BYTES : message.data
-    copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
+    copies.set(number, { ...message, token: HANDED_OVER, data, attemptId: undefined, unanswered })
   }
 
   return { count, lastLogged, dueThrough: count, retained: copies }

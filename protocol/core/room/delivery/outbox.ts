@@ -8,8 +8,8 @@
 // without content is a *placeholder*, which only tells members to wait for their copies.
 //
 // An *addressed* message is for one member, and always takes its link. Each priority is a *stream*
-// with its own order. To *seal* a frame is to encrypt it with the room key, which can take a while
-// if that key is being replaced.
+// with its own order. This class decides when a message is due for the log, and log-writer.ts
+// takes it from there.
 //
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
@@ -22,18 +22,14 @@
 
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { KIB, NEVER } from '../../base/units.ts'
-import { LINK_TTL_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
-import { type Position, RECIPIENT_BYTES_MAX, type Recipient, withPosition } from './messages.ts'
+import { FRAME_DATA_BYTES_MAX, LogWriter } from './log-writer.ts'
+import { type Position, RECIPIENT_BYTES_MAX, withPosition } from './messages.ts'
 import type { LinkOutcome, OutboxEffect, OutboxInput, SendOutcome } from './outbox-interface.ts'
 import {
-  type AppendAttempt,
   copyForHandover,
   findBlockers,
-  HANDED_OVER,
   type Handover,
-  hasFailedCopy,
   hasPendingCopy,
   type LinkMessage,
   memberStream,
@@ -41,7 +37,6 @@ import {
   type OutgoingStream,
   othersMayLack,
   type RetainedMessage,
-  remainingBlockers,
   type SendRequest,
 } from './outbox-state.ts'
 
@@ -72,17 +67,6 @@ export const CLOSING_PATIENCE_MS = 900
  * twice, and would push everything else out of the log.
  */
 const BACKLOG_BYTES_MAX = 256 * KIB
-/** Leaves room in a frame for its other fields, including our presence. */
-const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 1_280
-/** Limits on the frames that are being sealed or are on their way to the edge. */
-const APPENDS_MAX = 64
-const APPEND_BYTES_MAX = 128 * KIB
-/**
- * A frame can be read by whoever is in the room when it is sealed, so a message that is sealed late
- * could reach members that joined after it was sent. Once its caller has stopped waiting, we accept
- * that only for messages younger than this.
- */
-const RESEAL_WITHIN_MS = 90_000
 /** Maximum number of retained messages per priority. Dropping one causes a `missed` event. */
 const RETAINED_MAX = 10_000
 
@@ -109,15 +93,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    */
   #unconfirmed = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
-  #unsent: SendRequest[] = []
+  #deferred: SendRequest[] = []
   /**
    * For each member with unacknowledged copies, when we stop waiting for its next acknowledgement
    * and send those messages to the log too.
    */
   readonly #deadlines = new Map<OutboxMember, number>()
-  /** The frames that are being sealed or are on their way to the edge, by their ids. */
-  readonly #appends = new Map<number, AppendAttempt>()
-  #appendBytes = 0
+  readonly #log: LogWriter
   /** While we are closing, when we give up on the messages that still have no key. */
   #reportLossesAtMs = NEVER
   /**
@@ -125,21 +107,21 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * send another.
    */
   #canReportLoss = true
-  #lastAppendId = 0
   /** The serial number of the last link message. */
-  #serial = 0
+  #lastSerial = 0
   #isOnline = false
-  /** True once a frame with our presence is on its way to the log. */
-  #isIntroduced = false
-  /** True if the room has a member that we have blocked. */
-  #hasBlocked = false
   #nowMs = 0
   #effects: OutboxEffect[] = []
 
   constructor(handover: Handover, random: Random) {
     this.#random = random
     this.#streams = handover.streams
-    this.#inheritedFirstNumbers = new Map(handover.firsts)
+    this.#inheritedFirstNumbers = new Map(handover.firstNumbers)
+    this.#log = new LogWriter({
+      members: this.#members,
+      waitingCallers: this.#unsettled,
+      emit: (effect) => this.#effects.push(effect),
+    })
   }
 
   /** True if every room-wide message has reached the log or all members. */
@@ -149,13 +131,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Returns a copy of the state that the next outbox needs if we join the room again. */
   handOver(): Handover {
-    const firsts = new Map(this.#inheritedFirstNumbers)
-    for (const { stay, streams } of this.#members.values()) {
-      const firstNumbers = streams.map(({ first }) => first)
-      firsts.set(stay, firstNumbers)
+    const firstNumbers = new Map(this.#inheritedFirstNumbers)
+    for (const { membershipId, streams } of this.#members.values()) {
+      const numbers = streams.map(({ first }) => first)
+      firstNumbers.set(membershipId, numbers)
     }
 
-    return { streams: this.#streams.map(copyForHandover), firsts }
+    return { streams: this.#streams.map(copyForHandover), firstNumbers }
   }
 
   get wakeAtMs(): number | undefined {
@@ -174,7 +156,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     if (this.#isOnline) {
       for (const stream of this.#streams) {
-        this.#appendDueMessages(stream)
+        this.#log.appendDue(stream, nowMs)
       }
     }
 
@@ -190,11 +172,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#sendTo(input.member, input)
 
       case 'cancel':
-        this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
+        this.#deferred = this.#deferred.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
 
       case 'added':
-        return this.#addMember(input.member, input.stay)
+        return this.#addMember(input.member, input.membershipId)
 
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
@@ -205,8 +187,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#removeMember(input.member)
 
       case 'blockedChanged':
-        this.#hasBlocked = input.hasBlocked
-        return this.#restartUnsealedAppends()
+        return this.#log.setHasBlocked(input.hasBlocked)
 
       case 'online':
         return this.#setOnline(input.isOnline)
@@ -215,23 +196,19 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#linkSettled(input.message, input.outcome)
 
       case 'sealed':
-        return this.#appendSealedFrame(input.append, input.frame)
+        if (this.#isOnline) {
+          this.#log.sealed(input.append, input.frame)
+        }
+        return
 
       case 'appended':
         return this.#confirmAppend(input.append)
 
       case 'throttled':
-        return this.#restartAppends(() => true)
+        return this.#log.restartAll()
 
       case 'closing':
-        this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
-
-        // Everything that a member may still lack goes to the log now.
-        for (const stream of this.#streams) {
-          stream.dueThrough = stream.count
-        }
-
-        return
+        return this.#beginClosing()
 
       case 'wake':
         return this.#handleTimeouts()
@@ -242,18 +219,18 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   //
   // A member is sent only the messages that are numbered after it was added.
 
-  #addMember(id: string, stay: string): void {
+  #addMember(id: string, membershipId: string): void {
     this.#timedOut.delete(id)
 
-    if (this.#members.get(id)?.stay === stay) {
+    if (this.#members.get(id)?.membershipId === membershipId) {
       return
     }
 
     this.#removeMember(id)
 
-    const firsts = this.#inheritedFirstNumbers.get(stay)
+    const firstNumbers = this.#inheritedFirstNumbers.get(membershipId)
     const streams = this.#streams.map(({ count }, index) => ({
-      first: firsts?.[index] ?? count + 1,
+      first: firstNumbers?.[index] ?? count + 1,
       pending: new Set<LinkMessage>(),
       lastAddressed: 0,
       answeredThrough: 0,
@@ -261,19 +238,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }))
 
     const alias = randomU32(this.#random)
-    this.#members.set(id, { id, stay, alias, streams, knowsAlias: false, pendingBytes: 0 })
-    this.#restartUnsealedAppends()
-  }
-
-  /**
-   * Called when the possible readers change. A frame that is still waiting for its key would become
-   * readable by a member that was not sent a copy, so its content must be decided again.
-   */
-  #restartUnsealedAppends(): void {
-    const appends = [...this.#appends.values()]
-    if (appends.some(({ isSealed, message }) => !isSealed && message.isCopied)) {
-      this.#restartAppends(({ isSealed }) => !isSealed)
-    }
+    this.#members.set(id, { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 })
+    this.#log.readersChanged()
   }
 
   #removeMember(id: string): void {
@@ -312,11 +278,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     // Frames that reached the edge before we lost the socket have been confirmed by the replay of
     // the log. We append again any that remain unconfirmed.
-    this.#restartAppends(() => true)
-    this.#isIntroduced = false
+    this.#log.reconnected()
     this.#inheritedFirstNumbers.clear()
 
-    for (const send of this.#unsent.splice(0)) {
+    for (const send of this.#deferred.splice(0)) {
       this.#sendAll(send)
     }
   }
@@ -330,12 +295,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // While we are offline, we cannot know that the room is empty. Later sends queue behind a
     // deferred one, so that they keep their order.
     const isAlone = this.#members.size === 0
-    const mustDefer = !this.#isOnline && (isAlone || this.#unsent.length > 0)
+    const mustDefer = !this.#isOnline && (isAlone || this.#deferred.length > 0)
 
-    if (this.#unconfirmed + this.#unsent.length >= UNCONFIRMED_MAX) {
+    if (this.#unconfirmed + this.#deferred.length >= UNCONFIRMED_MAX) {
       this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
     } else if (mustDefer) {
-      this.#unsent.push(send)
+      this.#deferred.push(send)
     } else if (isAlone) {
       this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
     } else {
@@ -428,20 +393,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    // The member delivers this message only after our earlier room-wide ones. If some of those are
-    // still waiting for the log, the message would be stuck while we are disconnected from the
-    // edge. So we first send the member copies of them.
-    const state = memberStream(member, stream)
-    const { count, retained } = this.#stream(stream)
-    if (state.lastCopied < count) {
-      for (const message of retained.values()) {
-        const lacksCopy = message.number > state.lastCopied && message.number >= state.first
-        if (lacksCopy && message.data.length > 0) {
-          this.#sendCopies(message, [member])
-        }
-      }
-    }
+    this.#sendMissingCopies(member, stream)
 
+    const state = memberStream(member, stream)
+    const { count } = this.#stream(stream)
     const position: Position = {
       kind: 'addressed',
       stream,
@@ -451,7 +406,27 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     this.#sendByLink(member, token, position, withPosition(position, data))
-    state.lastAddressed = this.#serial
+    state.lastAddressed = this.#lastSerial
+  }
+
+  /**
+   * A member delivers an addressed message only after our earlier room-wide ones. If some of those
+   * are still waiting for the log, it would be stuck while we are disconnected from the edge. So we
+   * first send the member copies of them.
+   */
+  #sendMissingCopies(member: OutboxMember, stream: number): void {
+    const state = memberStream(member, stream)
+    const { count, retained } = this.#stream(stream)
+    if (state.lastCopied >= count) {
+      return
+    }
+
+    for (const message of retained.values()) {
+      const lacksCopy = message.number > state.lastCopied && message.number >= state.first
+      if (lacksCopy && message.data.length > 0) {
+        this.#sendCopies(message, [member])
+      }
+    }
   }
 
   #sendByLink(member: OutboxMember, token: number, position: Position, bytes: Uint8Array): void {
@@ -461,7 +436,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       stream: position.stream,
       isRoomWide: position.kind === 'roomWide',
       after: position.kind === 'roomWide' ? position.number - 1 : position.after,
-      serial: ++this.#serial,
+      serial: ++this.#lastSerial,
       bytes: bytes.length,
     }
 
@@ -566,29 +541,31 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  // ---- the log ----------------------------------------------------------------------------------
-  //
-  // An append has three steps: we request `seal`, the host returns the frame as `sealed`, and the
-  // edge confirms it as `appended`. An attempt can be abandoned and restarted at any step.
+  // ---- the log, and closing ---------------------------------------------------------------------
 
-  /** Appends the messages that are due, in order, as far as the window allows. */
-  #appendDueMessages(stream: OutgoingStream): void {
-    for (const message of stream.retained.values()) {
-      const isWindowFull =
-        this.#appends.size >= APPENDS_MAX || this.#appendBytes >= APPEND_BYTES_MAX
-      if (message.number > stream.dueThrough || isWindowFull) {
-        return
-      }
+  #confirmAppend(id: number): void {
+    const attempt = this.#log.attempt(id)
+    if (attempt === undefined) {
+      return
+    }
 
-      if (message.append !== undefined) {
-        continue
-      }
+    // A placeholder does not deliver the message, so the result then depends on the copies.
+    const { message, isPlaceholder } = attempt
+    if (!isPlaceholder) {
+      this.#settle(message.token, 'edge')
+    } else if (!hasPendingCopy(message)) {
+      this.#settle(message.token, 'unreachable')
+    }
 
-      if (this.#isCoveredByNext(stream, message)) {
-        this.#release(message)
-      } else {
-        this.#startAppend(stream, message)
-      }
+    this.#release(message)
+  }
+
+  /** Our links are about to close, so everything that a member may still lack goes to the log. */
+  #beginClosing(): void {
+    this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
+
+    for (const stream of this.#streams) {
+      stream.dueThrough = stream.count
     }
   }
 
@@ -601,8 +578,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     for (const { retained } of this.#streams) {
       const lost = [...retained.values()].findLast((message) => {
         const isCallerWaiting = this.#unsettled.has(message.token)
-        const isOnItsWayToLog = this.#currentAppend(message)?.isSealed
-        return !isCallerWaiting && !isOnItsWayToLog
+        return !isCallerWaiting && !this.#log.isOnItsWay(message)
       })
 
       if (lost !== undefined) {
@@ -611,141 +587,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  /**
-   * Returns true if the message needs no frame of its own. When several bulky messages in a row
-   * would each get only a placeholder, the last placeholder makes the members wait for all of their
-   * copies.
-   */
-  #isCoveredByNext({ retained, dueThrough }: OutgoingStream, message: RetainedMessage): boolean {
-    const next = retained.get(message.number + 1)
-    const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
-    const isFirstAttempt = message.previous === undefined
-
-    return message.isBulky && isFirstAttempt && isNextPlaceholder && !hasFailedCopy(message)
-  }
-
-  /**
-   * Asks the host to seal a frame for the message. The frame holds the message itself, is a
-   * placeholder, or reports the message as lost. In the last case it names itself as `previous`.
-   */
-  #startAppend(stream: OutgoingStream, message: RetainedMessage): void {
-    const { number } = message
-    const data = this.#mayLogData(message) ? message.data : undefined
-    const isPlaceholder = data === undefined
-
-    // A placeholder is of use only if it can name the members whose copies are still on their way.
-    const waiting = isPlaceholder ? this.#membersBehind(message) : remainingBlockers(message)
-    const canNameAll = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
-    const isComingByLink = message.isCopied && canNameAll && !hasFailedCopy(message)
-    const isLost = isPlaceholder && !isComingByLink
-
-    message.previous ??= stream.lastLogged
-    stream.lastLogged = Math.max(stream.lastLogged, number)
-
-    const append = ++this.#lastAppendId
-    const bytes = data?.length ?? 0
-    message.append = append
-    this.#appends.set(append, { message, bytes, isPlaceholder, isSealed: false })
-    this.#appendBytes += bytes
-
-    this.#effects.push({
-      kind: 'seal',
-      append,
-      stream: message.stream,
-      number,
-      previous: isLost ? number : message.previous,
-      byLink: isLost ? lackingMembers(message) : waiting.map(recipientName),
-      data,
-      withoutFormerMembers: message.isCopied,
-      isIntroduction: !this.#isIntroduced,
-    })
-
-    this.#isIntroduced = true
-  }
-
-  /** Returns false if the log may get only a placeholder for the message. */
-  #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: RetainedMessage): boolean {
-    // A message does not age while its caller is waiting for it.
-    const ageMs = this.#unsettled.has(token) ? 0 : this.#nowMs - sentAtMs
-    if (ageMs >= LINK_TTL_MS) {
-      return false
-    }
-
-    // A recent message that was meant for the log may be read by anyone in the room. That does not
-    // hold after we have joined again, when the room may even have another password.
-    const isFromEarlierJoin = token === HANDED_OVER
-    if (!isCopied && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS) {
-      return true
-    }
-
-    // Any other message must not become readable by someone for whom it was not meant.
-    const members = [...this.#members.values()]
-    const hasNewcomer = members.some((member) => memberStream(member, stream).first > number)
-    return !isBulky && !hasNewcomer && !this.#hasBlocked
-  }
-
-  /** Returns the members whose links still carry this message or an earlier one. */
-  #membersBehind({ stream, number }: RetainedMessage): OutboxMember[] {
-    return [...this.#members.values()].filter((member) => {
-      const [oldest] = memberStream(member, stream).pending
-      return oldest !== undefined && oldest.after < number
-    })
-  }
-
-  #appendSealedFrame(id: number, frame: Uint8Array): void {
-    const append = this.#appends.get(id)
-    if (append !== undefined && this.#isOnline) {
-      append.isSealed = true
-      this.#effects.push({ kind: 'append', append: id, frame })
-    }
-  }
-
-  #confirmAppend(id: number): void {
-    const append = this.#appends.get(id)
-    if (append === undefined) {
-      return
-    }
-
-    // A placeholder does not deliver the message, so the result then depends on the copies.
-    const { message, isPlaceholder } = append
-    if (!isPlaceholder) {
-      this.#settle(message.token, 'edge')
-    } else if (!hasPendingCopy(message)) {
-      this.#settle(message.token, 'unreachable')
-    }
-
-    this.#release(message)
-  }
-
-  /** Abandons some attempts. `#appendDueMessages` then starts them again, with the current key. */
-  #restartAppends(isAbandoned: (append: AppendAttempt) => boolean): void {
-    for (const append of [...this.#appends.values()].filter(isAbandoned)) {
-      this.#endAppend(append.message)
-      this.#isIntroduced = false
-    }
-
-    this.#effects.push({ kind: 'cancelSeals' })
-  }
-
-  #endAppend(message: RetainedMessage): void {
-    if (message.append === undefined) {
-      return
-    }
-
-    this.#appendBytes -= this.#currentAppend(message)?.bytes ?? 0
-    this.#appends.delete(message.append)
-    message.append = undefined
-  }
-
-  #currentAppend({ append }: RetainedMessage): AppendAttempt | undefined {
-    return append === undefined ? undefined : this.#appends.get(append)
-  }
-
   // ---- bookkeeping ------------------------------------------------------------------------------
 
   /** Stops retaining a message. */
   #release(message: RetainedMessage): void {
-    this.#endAppend(message)
+    this.#log.endAttempt(message)
     this.#stream(message.stream).retained.delete(message.number)
   }
 
@@ -769,17 +615,4 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #stream(index: number): OutgoingStream {
     return this.#streams[index] as OutgoingStream
   }
-}
-
-/**
- * Names the members that may lack a lost message. Without that, they could not know that the
- * message was meant for them, and would skip it as newcomers do.
- */
-function lackingMembers({ unanswered }: RetainedMessage): Recipient[] {
-  const ids = [...unanswered.keys()].map(({ id }) => id)
-  return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
-}
-
-function recipientName({ knowsAlias, alias, id }: OutboxMember): Recipient {
-  return knowsAlias ? alias : id
 }
