@@ -27,16 +27,26 @@ const AWAITED_PER_LOG_MAX = 4 * AWAITED_MAX
 /** Each witness may name this many endpoints, however many the others have named. */
 const RESERVED_PER_WITNESS = 32
 
-export interface Absentee extends Endpoint {
+interface AbsentEndpoint extends Endpoint {
   /** The `access` frame with its last rights, if the room knows them. Otherwise empty. */
   readonly access: Uint8Array
   /** From this time on, no member sends under a key that it holds. */
   readonly untilMs: number
-  /** The first position that it may replay if it joins, or `NEVER` for a former member. */
-  replayFrom: number
-  /** The audience of the witnesses that await it. Undefined for a former member. */
-  readonly audience?: number
 }
+
+interface FormerMember extends AbsentEndpoint {
+  readonly kind: 'former'
+}
+
+interface AwaitedMember extends AbsentEndpoint {
+  readonly kind: 'awaited'
+  /** The audience of the witnesses that await it. */
+  readonly audience: number
+  /** The first position of the log that it may replay if it joins. */
+  replayFrom: number
+}
+
+export type Absentee = FormerMember | AwaitedMember
 
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
@@ -52,9 +62,15 @@ export class Absentees {
     return this.#byPeer.get(toBase64url(peer)) ?? []
   }
 
-  find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
+  /** The first position of the log that a returning member may replay, or `NEVER` if none. */
+  replayFrom(member: ConnectedMember): number {
+    const absentee = this.#find(member, member.audience)
+    return absentee?.kind === 'awaited' ? absentee.replayFrom : NEVER
+  }
+
+  #find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
     return this.ofPeer(peer).find((absentee) => {
-      const isSameAudience = absentee.audience === undefined || absentee.audience === audience
+      const isSameAudience = absentee.kind === 'former' || absentee.audience === audience
       return isSameAudience && equalBytes(absentee.session, session)
     })
   }
@@ -74,7 +90,7 @@ export class Absentees {
       // Members may send under a key for `FORMER_HOLDER_MS` after its holder has left. One that
       // joins just before that period ends may do so for a second period.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
-      remaining.push({ peer, session, access, untilMs, replayFrom: NEVER })
+      remaining.push({ kind: 'former', peer, session, access, untilMs })
     }
 
     this.#byPeer.set(toBase64url(peer), remaining)
@@ -83,14 +99,14 @@ export class Absentees {
   /**
    * Records that a witness awaits an endpoint. When that endpoint joins with the same password, it
    * may replay the log from the witness's join on, which reveals nothing that the witness could not
-   * pass on itself. Returns true if the endpoint was not awaited before.
+   * pass on itself. Returns true if this has added an absentee, and false if the endpoint was
+   * already one or the witness has named too many.
    */
   expect(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
-    const known = this.find(endpoint, witness.audience)
+    const known = this.#find(endpoint, witness.audience)
     if (known !== undefined) {
       // Of several witnesses, the one that joined first allows the longest replay.
-      const isAwaited = known.replayFrom !== NEVER
-      if (isAwaited) {
+      if (known.kind === 'awaited') {
         known.replayFrom = Math.min(known.replayFrom, witness.joinPosition)
       }
 
@@ -101,7 +117,8 @@ export class Absentees {
       return false
     }
 
-    const awaited: Absentee = {
+    const awaited: AwaitedMember = {
+      kind: 'awaited',
       peer: endpoint.peer.slice(),
       session: endpoint.session.slice(),
       access: NO_BYTES,

@@ -60,13 +60,13 @@ export const LOG_RETENTION_MS = 90_000
 export const LOG_BYTES_MAX = MIB
 
 /**
- * The part of each socket's attachment that holds the log and the reconnecting members. An
- * attachment has 16 KiB, of which the member's own record, its lease and the room's metrics can
- * take about half. What fits into no attachment stays in memory only.
+ * Maximum size of a *share*: the part of the log and of the reconnecting members that one socket
+ * stores (shares.ts). An attachment has 16 KiB, of which the member's own record, its lease and
+ * the room's metrics can take about half. What fits into no attachment stays in memory only.
  */
 export const SHARE_BYTES_MAX = 6 * KIB
 
-/** The part of each attachment that holds the room's metrics, as ASCII text. */
+/** Maximum length of a *note*: the ASCII text in an attachment that holds the room's metrics. */
 export const NOTE_LENGTH_MAX = 7 * KIB
 
 /**
@@ -105,7 +105,8 @@ export const KEEP_ALIVE_MS = 10_000
 
 /**
  * A member expires this long after its last ping or message. The timeout tolerates two lost pings.
- * The next sweep closes its socket, and the member leaves 44 s after its last activity.
+ * The next sweep closes its socket. Its grace period for reconnecting then counts from the time at
+ * which its first missing ping would have timed out (membership.ts).
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 

@@ -4,7 +4,7 @@
 // The `stay` of a join says which log the client has read, and how far. Each restart of the room
 // begins a new log with a higher id.
 
-import { NEVER, NO_BYTES } from '../../base/units.ts'
+import { NO_BYTES } from '../../base/units.ts'
 import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
 import type { RoomConfig } from './config.ts'
@@ -107,7 +107,7 @@ function entriesSinceRestart(
   { state, roster }: WelcomeContext,
   member: ConnectedMember,
 ): StoredEntry[] {
-  const awaitedFrom = state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
+  const awaitedFrom = state.absentees.replayFrom(member)
   const first = Math.min(member.joinPosition, awaitedFrom)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
 

@@ -1,0 +1,383 @@
+// Handles what the members of a room send. Each message is first charged to its sender's rate
+// limits. Its frames are then relayed to one member, broadcast, or appended to the room's log.
+//
+// An *address* is the number by which frames refer to a member. An *audience* is the set of members
+// with the same password, and only they receive each other's payloads.
+
+import { type Rate, take } from '../../base/token-bucket.ts'
+import { NO_BYTES } from '../../base/units.ts'
+import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
+import {
+  ADDRESS_AT,
+  FRAME,
+  PAYLOAD_AT,
+  SERVICE_FEATURE,
+  type UndeliverableReason,
+} from '../../wire/frame-registry.ts'
+import { encode, type Frame, type FrameOf, tryDecode } from '../../wire/frames.ts'
+import { isEpochRecord } from '../epoch-record.ts'
+import { extraByteCost, extraTokenCost } from '../prices.ts'
+import type { RoomConfig } from './config.ts'
+import type { MemberDirectory, RoomEffect } from './host-interface.ts'
+import {
+  APPEND_BYTES_MAX,
+  METADATA_BYTES_MAX,
+  READER_RECORD_RATE,
+  REFUSALS_BURST,
+  REFUSALS_PER_SECOND,
+  TOKEN_COST,
+  UNREAD_BYTES_MAX,
+} from './limits.ts'
+import { type ConnectedMember, setMetadata } from './member.ts'
+import type { Membership } from './membership.ts'
+import { PeerBuckets } from './peer-buckets.ts'
+import { ownerKey } from './room-log.ts'
+import type { RoomState } from './room-state.ts'
+
+const REFUSAL_RATE: Rate = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
+
+/** Takes the place of a frame type in the refusal of a message that has none. */
+const NO_FRAME_TYPE = 0
+
+/** What this class needs from the room's machine (machine.ts). */
+interface Room {
+  /** How many bytes the edge writes in front of each member's metadata. */
+  readonly originBytes: number
+  /** Members whose sockets are removed. The host lists them until it has performed the effects. */
+  readonly removed: WeakSet<ConnectedMember>
+  /** After hibernation, these two read every member's attachment. Relaying needs neither. */
+  loadState(): RoomState
+  membership(): Membership
+  /** Closes the socket of a member that ignores its rate limits. */
+  expel(member: ConnectedMember): void
+  emit(effect: RoomEffect): void
+}
+
+export class MemberMessages {
+  readonly #members: MemberDirectory
+  readonly #config: RoomConfig
+  readonly #room: Room
+  /** Rate limits that all connections of a peer share. */
+  readonly #appendedBytes: PeerBuckets
+  readonly #readOnlyAppends = new PeerBuckets(READER_RECORD_RATE)
+  /** When the current message arrived. */
+  #nowMs = 0
+
+  constructor(members: MemberDirectory, config: RoomConfig, room: Room) {
+    this.#members = members
+    this.#config = config
+    this.#room = room
+    this.#appendedBytes = new PeerBuckets(config.bytes)
+  }
+
+  /** Charges a WebSocket message to its sender, and handles the frames in it. */
+  receive(from: ConnectedMember, bytes: Uint8Array, nowMs: number): void {
+    this.#nowMs = nowMs
+
+    const type = bytes[0] ?? NO_FRAME_TYPE
+    if (bytes.length > MESSAGE_BYTES_MAX) {
+      return this.#refuseMessage(from, 'too-large', bytes.length, type)
+    }
+
+    // Fast path: most messages are a single relayed frame.
+    if (type === FRAME.relay || type === FRAME.signal) {
+      if (this.#chargeSender(from, TOKEN_COST.message, bytes.length, type)) {
+        this.#relay(from, bytes)
+      }
+
+      return
+    }
+
+    const frames = trySplitFrames(bytes)
+    if (frames === undefined) {
+      return this.#refuseMessage(from, 'malformed', bytes.length, type)
+    }
+
+    const appendCost = frames.reduce((sum, frame) => sum + extraByteCost(frame), 0)
+    if (!this.#chargeSender(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
+      return
+    }
+
+    // Appends also count against a limit that all of the peer's connections share.
+    if (appendCost > 0) {
+      const allowance = this.#appendedBytes.take(from.peer, appendCost, this.#nowMs)
+      if (!allowance.ok) {
+        return this.#rateLimit(from, type, allowance.retryAfterMs)
+      }
+    }
+
+    for (const frame of frames) {
+      this.#receiveFrame(from, frame)
+    }
+  }
+
+  /** The protocol has no text messages. */
+  refuseText(from: ConnectedMember, length: number, nowMs: number): void {
+    this.#nowMs = nowMs
+    this.#refuseMessage(from, 'malformed', length, NO_FRAME_TYPE)
+  }
+
+  #receiveFrame(from: ConnectedMember, bytes: Uint8Array): void {
+    const type = bytes[0] as number
+
+    // These frames are forwarded without being decoded.
+    switch (type) {
+      case FRAME.relay:
+      case FRAME.signal:
+        return this.#relay(from, bytes)
+      case FRAME.broadcast:
+        return this.#broadcast(from, bytes)
+      case SERVICE_FEATURE:
+        return this.#room.emit({ kind: 'featureMessage', from, message: bytes })
+    }
+
+    const frame = tryDecode(bytes)
+    switch (frame?.kind) {
+      case undefined:
+        return this.#refuseFrame(from, 'malformed', type)
+
+      case 'drained':
+        return this.#room.emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
+
+      case 'metadata':
+        return this.#updateMetadata(from, frame.metadata)
+
+      case 'append':
+        return this.#append(from, frame)
+
+      case 'awaiting':
+        return this.#room.membership().expect(frame.members, from)
+
+      case 'passWanted':
+        return this.#room.emit({ kind: 'renewPass', member: from })
+
+      case 'sweep':
+        this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
+        return this.#room.membership().sweep(from)
+
+      default:
+        return this.#refuseFrame(from, 'unexpected', type)
+    }
+  }
+
+  /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */
+  #relay(from: ConnectedMember, bytes: Uint8Array): void {
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', bytes[0] as number)
+    }
+
+    const address = readAddress(bytes)
+    const to = this.#members.at(address)
+    if (to === undefined || this.#room.removed.has(to)) {
+      return this.#reportUndeliverable(from, address, 'gone')
+    }
+
+    if (this.#members.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
+      return this.#reportUndeliverable(from, address, 'slow')
+    }
+
+    writeAddress(bytes, from.address)
+    this.#room.emit({ kind: 'send', to, frame: bytes })
+  }
+
+  /** Adds a frame to the log, forwards it to the other members, and confirms it to its sender. */
+  #append(from: ConnectedMember, { token, payload }: FrameOf<'append'>): void {
+    if (payload.length > APPEND_BYTES_MAX) {
+      return this.#refuseFrame(from, 'too-large', FRAME.append)
+    }
+
+    if (!this.#mayAppend(from, payload)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.append)
+    }
+
+    // Loading the state can restart the room, which removes the sender too.
+    const state = this.#room.loadState()
+    if (this.#room.removed.has(from)) {
+      return
+    }
+
+    const { address, audience } = from
+    const position = state.position + 1
+    const frame = encode({ kind: 'logged', position, address, payload })
+    const entry = { sender: address, owner: ownerKey(from.peer), audience, token, frame }
+    state.append(entry, this.#nowMs, from)
+
+    this.#sendToAudience(from, frame, { lossy: false })
+
+    // Members with another password get only the position, so that they see no gap.
+    const hasOtherPassword = (member: ConnectedMember) => member.audience !== audience
+    if ([...this.#members.all()].some(hasOtherPassword)) {
+      const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
+      this.#room.emit({
+        kind: 'sendAll',
+        except: from,
+        frame: empty,
+        lossy: false,
+        only: hasOtherPassword,
+      })
+    }
+
+    this.#send(from, { kind: 'appended', position, token })
+  }
+
+  /**
+   * Returns true if the member may append this payload. One without the right to send may still
+   * append *epoch records*, which announce a new room key, because it takes its turn at replacing
+   * that key.
+   */
+  #mayAppend(from: ConnectedMember, payload: Uint8Array): boolean {
+    if (this.#members.maySend(from)) {
+      return true
+    }
+
+    return isEpochRecord(payload) && this.#readOnlyAppends.take(from.peer, 1, this.#nowMs).ok
+  }
+
+  #broadcast(from: ConnectedMember, bytes: Uint8Array): void {
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
+    }
+
+    if (!this.#members.maySend(from)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.broadcast)
+    }
+
+    writeAddress(bytes, from.address)
+    this.#sendToAudience(from, bytes, { lossy: true })
+  }
+
+  #updateMetadata(from: ConnectedMember, metadata: Uint8Array): void {
+    if (metadata.length > METADATA_BYTES_MAX) {
+      return this.#refuseFrame(from, 'too-large', FRAME.metadata)
+    }
+
+    setMetadata(from, metadata, this.#room.originBytes)
+    this.#room.emit({ kind: 'save', member: from })
+
+    const frame = encode({ kind: 'metadata', address: from.address, metadata: from.metadata })
+    this.#sendToAudience(from, frame, { lossy: false })
+  }
+
+  #sendToAudience(from: ConnectedMember, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
+    const only = (member: ConnectedMember) => member.audience === from.audience
+    this.#room.emit({ kind: 'sendAll', except: from, frame, lossy, only })
+  }
+
+  #reportUndeliverable(from: ConnectedMember, address: number, reason: UndeliverableReason): void {
+    this.#room.emit({
+      kind: 'drop',
+      reason: reason === 'gone' ? 'no-such-member' : 'slow-receiver',
+    })
+    this.#send(from, { kind: 'undeliverable', address, reason })
+  }
+
+  // ---- rate limits and refusals -----------------------------------------------------------------
+  //
+  // Each socket has a limit on bytes, and one on *tokens*, which price a message by the work that
+  // it causes. A third limit counts the refusals, and ends the socket of a client that ignores
+  // them.
+
+  #tokenCost(frames: readonly Uint8Array[]): number {
+    let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
+    for (const frame of frames) {
+      cost += extraTokenCost(frame, () => this.#members.count)
+    }
+
+    return cost
+  }
+
+  /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
+  #chargeSender(
+    from: ConnectedMember,
+    tokenCost: number,
+    byteCost: number,
+    frameType: number,
+  ): boolean {
+    const nowMs = this.#nowMs
+    const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, tokenCost, nowMs)
+    const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, byteCost, nowMs)
+    this.#room.emit({ kind: 'save', member: from })
+
+    if (tokens.ok && bytes.ok) {
+      from.activeAtMs = nowMs
+      from.tokensPaidUntilMs = tokens.paidUntilMs
+      from.bytesPaidUntilMs = bytes.paidUntilMs
+
+      return true
+    }
+
+    const retryAfterMs = Math.max(
+      tokens.ok ? 0 : tokens.retryAfterMs,
+      bytes.ok ? 0 : bytes.retryAfterMs,
+    )
+    this.#rateLimit(from, frameType, retryAfterMs)
+
+    return false
+  }
+
+  /**
+   * Sends one refusal that says how long to wait, and closes the socket if it keeps exceeding the
+   * limit.
+   */
+  #rateLimit(from: ConnectedMember, refusedType: number, retryAfterMs: number): void {
+    const nowMs = this.#nowMs
+    this.#room.emit({ kind: 'drop', reason: 'rate-limited' })
+
+    const refusals = take(from.refusalsPaidUntilMs, REFUSAL_RATE, 1, nowMs)
+    if (!refusals.ok) {
+      return this.#room.expel(from)
+    }
+
+    from.refusalsPaidUntilMs = refusals.paidUntilMs
+
+    const wasAlreadyRefused = nowMs < from.refusedUntilMs
+    if (!wasAlreadyRefused) {
+      from.refusedUntilMs = nowMs + retryAfterMs
+      this.#send(from, { kind: 'refusal', code: 'rate-limited', refusedType, retryAfterMs })
+    }
+  }
+
+  /** A message that we cannot read still counts against its sender's limits. */
+  #refuseMessage(
+    from: ConnectedMember,
+    code: 'malformed' | 'too-large',
+    length: number,
+    frameType: number,
+  ): void {
+    if (this.#chargeSender(from, TOKEN_COST.message, length, frameType)) {
+      this.#refuseFrame(from, code, frameType)
+    }
+  }
+
+  #refuseFrame(
+    from: ConnectedMember,
+    code: 'malformed' | 'unexpected' | 'too-large' | 'not-allowed',
+    refusedType: number,
+  ): void {
+    this.#room.emit({ kind: 'drop', reason: code })
+    this.#send(from, { kind: 'refusal', code, refusedType, retryAfterMs: 0 })
+  }
+
+  #send(to: ConnectedMember, frame: Frame): void {
+    this.#room.emit({ kind: 'send', to, frame: encode(frame) })
+  }
+}
+
+// These two functions access the address byte by byte, to avoid allocating a DataView for every
+// relayed frame.
+
+function readAddress(frame: Uint8Array): number {
+  let address = 0
+  for (let index = ADDRESS_AT; index < PAYLOAD_AT; index++) {
+    address = (address << 8) | (frame[index] as number)
+  }
+
+  return address >>> 0
+}
+
+function writeAddress(frame: Uint8Array, address: number): void {
+  frame[ADDRESS_AT] = address >>> 24
+  frame[ADDRESS_AT + 1] = address >>> 16
+  frame[ADDRESS_AT + 2] = address >>> 8
+  frame[ADDRESS_AT + 3] = address
+}
