@@ -12,12 +12,9 @@
 // The state `left` exists only after a deliberate leave, because the member's last messages may
 // still be on their way over its link.
 //
-// Each member publishes its presence in the edge's roster, sealed with the room key. In a small
-// room it does that rarely, and sends every change over its links. An update carries the whole
-// state and an increasing version number, so repeats and reordering are harmless.
-//
-// In a *small* room every member has a link to every other. In a *large* one, presence and
-// unreliable broadcasts travel through the edge. To *announce* a member is to emit its `join`.
+// Each member publishes its presence in the edge's roster, and in a small room also over its links
+// (own-presence.ts). An update carries the whole state and an increasing version number, so repeats
+// and reordering are harmless. To *announce* a member is to emit its `join`.
 //
 // Invariants
 // 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
@@ -40,7 +37,8 @@ import type {
   MembershipInput,
   ReceivedPresence,
 } from './host-interface.ts'
-import { BroadcastPacer, LinkPacer, sharedIntervalMs } from './pacing.ts'
+import { OwnPresence, type PresenceRecipient } from './own-presence.ts'
+import { BroadcastPacer, sharedIntervalMs } from './pacing.ts'
 
 export type { MembershipEffect, MembershipInput } from './host-interface.ts'
 
@@ -60,17 +58,10 @@ const VISITOR_WAIT_MS = 2_000
  * honest visitor stays far below it.
  */
 const HIDDEN_MAX_MS = 5_000
-/**
- * Minimum interval at which we write our presence into the edge's roster in a small room. Members
- * get it over their links, so the roster serves only newcomers that cannot reach us, and each write
- * wakes the edge.
- */
-const SMALL_ROOM_PUBLISH_MS = 30_000
 /** Maximum number of departed members whose last presence we remember. */
 const FORMER_MEMBERS_MAX = 1_000
 
-interface TrackedMember {
-  readonly id: string
+interface TrackedMember extends PresenceRecipient {
   readonly peer: string
   /** The peer id stands in for a missing user id. */
   readonly userId: string
@@ -78,22 +69,23 @@ interface TrackedMember {
   /** When the application was notified of the member. `NEVER` until then. */
   announcedAtMs: number
   state: MemberState
-  isReachable: boolean
   /** Presence with a lower version is ignored. */
   nextVersion: number
   presence: object
-  /** Set when the member departs. It may still be `arriving` then. */
-  departure?: 'left' | 'removed'
-  /** Whether we have ever sent it our presence over its link, and whether that is in progress. */
-  ourPresence: 'unsent' | 'sending' | 'sent'
 }
+
+/** The inputs about one member, apart from those that can precede its arrival. */
+type MemberInput = Exclude<
+  Extract<MembershipInput<unknown>, { member: string }>,
+  { kind: 'arrived' | 'hold' }
+>
 
 export class MembershipMachine<Message>
   implements Machine<MembershipInput<Message>, MembershipEffect<Message>>
 {
   readonly #members = new Map<string, TrackedMember>()
   /** The number of members that have not departed. */
-  #count = 0
+  #presentCount = 0
   /**
    * The last presence version of each former member, by peer id and connection id. This keeps the
    * edge from showing an old presence by making a member leave and join again.
@@ -104,25 +96,17 @@ export class MembershipMachine<Message>
   /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
   readonly #deadlines = new Map<TrackedMember, number>()
   /** The members whose presence `join()` is waiting for. */
-  readonly #awaited = new Set<TrackedMember>()
+  readonly #awaitedByJoin = new Set<TrackedMember>()
   #isReady = false
   /** When `join()` stops waiting for them. */
   #readyAtMs = NEVER
-  /** Members that will be sent our presence over their link as soon as that is possible. */
-  readonly #presenceDue = new Set<TrackedMember>()
-  /** The members that have arrived since we last sent presence. */
-  readonly #newMembers = new Set<TrackedMember>()
   readonly #held = new HeldMessages<Message>()
-  readonly #linkPacer = new LinkPacer()
+  readonly #ownPresence = new OwnPresence({
+    members: this.#members,
+    size: () => this.#presentCount,
+    emit: (effect) => this.#effects.push(effect),
+  })
   readonly #broadcastPacer = new BroadcastPacer()
-  /** How many other members have recently sent presence or unreliable frames. */
-  #otherSenders = 0
-  /**
-   * Whether the edge's roster has our newest presence. If not, it is merely `behind` while the
-   * members get our presence over their links, and an update is `needed` if they depend on it.
-   */
-  #rosterState: 'current' | 'behind' | 'needed' = 'needed'
-  #publishedAtMs = Number.NEGATIVE_INFINITY
   #hasEntered = false
   /** When our socket last entered the room. Infinity while we are disconnected. */
   #enteredAtMs = NEVER
@@ -142,20 +126,18 @@ export class MembershipMachine<Message>
   /** True if `join()` is waiting for the member's presence. */
   isAwaited(id: string): boolean {
     const member = this.#members.get(id)
-    return member !== undefined && this.#awaited.has(member)
+    return member !== undefined && this.#awaitedByJoin.has(member)
   }
 
   /**
    * In a large room, presence and unreliable broadcasts travel through the edge, not over links.
    */
   get isLarge(): boolean {
-    return this.#count >= SMALL_ROOM_PEERS_MAX
+    return this.#presentCount >= SMALL_ROOM_PEERS_MAX
   }
 
   get wakeAtMs(): number | undefined {
-    let next = this.#hasEntered
-      ? Math.min(this.#readyAtMs, this.#linkPacer.dueAtMs, this.#publishAtMs)
-      : NEVER
+    let next = this.#hasEntered ? Math.min(this.#readyAtMs, this.#ownPresence.dueAtMs) : NEVER
 
     for (const atMs of this.#deadlines.values()) {
       next = Math.min(next, atMs)
@@ -187,15 +169,13 @@ export class MembershipMachine<Message>
 
       case 'interrupted':
         this.#enteredAtMs = NEVER
-        return
+        return this.#ownPresence.interrupted()
 
       case 'ownPresenceChanged':
-        this.#otherSenders = input.otherSenders
-        return this.#ownPresenceChanged()
+        return this.#ownPresence.changed(input.otherSenders)
 
       case 'republish':
-        this.#rosterState = 'needed'
-        return
+        return this.#ownPresence.republish()
 
       case 'unreliable':
         return this.#sendUnreliable(input.data, input.otherSenders)
@@ -212,9 +192,14 @@ export class MembershipMachine<Message>
           this.#refuseHeld(id)
         }
         return
-    }
 
-    // The remaining inputs concern one member.
+      default:
+        return this.#dispatchForMember(input)
+    }
+  }
+
+  /** Handles the inputs that concern a known member. They are ignored once it has left. */
+  #dispatchForMember(input: MemberInput): void {
     const member = this.#members.get(input.member)
     if (member === undefined || member.state === 'left') {
       return
@@ -243,15 +228,10 @@ export class MembershipMachine<Message>
         return this.#receivePresence(member, input)
 
       case 'presenceSettled':
-        return this.#presenceSettled(member, input.isDelivered)
+        return this.#ownPresence.settled(member, input.isDelivered)
 
       case 'addressing':
-        // The member holds back our messages until it has our presence. It may lack the room key
-        // that it needs to read our presence from the roster, so we send that over the link first.
-        if (member.ourPresence === 'unsent') {
-          this.#sendPresenceReliably(member)
-        }
-        return
+        return this.#ownPresence.sendBeforeMessage(member)
     }
   }
 
@@ -267,27 +247,22 @@ export class MembershipMachine<Message>
 
     this.#hasEntered = true
     this.#enteredAtMs = this.#nowMs
-
-    // While we were disconnected, the others may have seen us leave. They then take our presence
-    // from the roster when we return, so the roster must be up to date.
-    if (this.#rosterState === 'behind') {
-      this.#rosterState = 'needed'
-    }
+    this.#ownPresence.entered()
   }
 
   /** `join()` keeps waiting for as long as the members that it waits for show signs of life. */
   #extendJoinWait(member: TrackedMember): void {
-    if (this.#hasEntered && this.#awaited.has(member)) {
+    if (this.#hasEntered && this.#awaitedByJoin.has(member)) {
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
   }
 
   #emitReadyIfDue(): void {
-    const isOver = this.#awaited.size === 0 || this.#readyAtMs <= this.#nowMs
+    const isOver = this.#awaitedByJoin.size === 0 || this.#readyAtMs <= this.#nowMs
     if (this.#hasEntered && !this.#isReady && isOver) {
       this.#isReady = true
       this.#readyAtMs = NEVER
-      this.#awaited.clear()
+      this.#awaitedByJoin.clear()
       this.#effects.push({ kind: 'ready' })
     }
   }
@@ -322,8 +297,8 @@ export class MembershipMachine<Message>
     }
 
     this.#members.set(id, member)
-    this.#count++
-    this.#newMembers.add(member)
+    this.#presentCount++
+    this.#ownPresence.memberArrived(member)
 
     // We do not wait for presence that cannot come, or for a user who has been hiding.
     const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
@@ -332,7 +307,7 @@ export class MembershipMachine<Message>
     }
 
     if (!this.#hasEntered) {
-      this.#awaited.add(member)
+      this.#awaitedByJoin.add(member)
     }
 
     this.#deadlines.set(member, this.#nowMs + PRESENCE_WAIT_MS)
@@ -377,10 +352,9 @@ export class MembershipMachine<Message>
     }
 
     member.departure = hasLeft ? 'left' : 'removed'
-    this.#count--
-    this.#awaited.delete(member)
-    this.#newMembers.delete(member)
-    this.#presenceDue.delete(member)
+    this.#presentCount--
+    this.#awaitedByJoin.delete(member)
+    this.#ownPresence.memberDeparted(member)
 
     this.#recordHiddenTime(member)
 
@@ -446,7 +420,7 @@ export class MembershipMachine<Message>
       if (member.state === 'left') {
         this.#forget(member, { emitsLeave: false })
       } else {
-        this.#awaited.delete(member)
+        this.#awaitedByJoin.delete(member)
         this.#announce(member)
       }
     }
@@ -497,13 +471,11 @@ export class MembershipMachine<Message>
     const isFreshestAvailable = source === 'link' || this.isLarge || !member.isReachable
     if (isFreshestAvailable) {
       this.#extendJoinWait(member)
-      this.#awaited.delete(member)
+      this.#awaitedByJoin.delete(member)
     }
 
-    // The member may have refused our presence because it did not list us yet.
-    const lacksOurPresence = member.ourPresence === 'unsent' && member.departure === undefined
-    if (source === 'link' && lacksOurPresence && !this.isLarge) {
-      this.#presenceDue.add(member)
+    if (source === 'link') {
+      this.#ownPresence.receivedOverLink(member)
     }
 
     if (version < member.nextVersion) {
@@ -521,101 +493,10 @@ export class MembershipMachine<Message>
   }
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
-  //
-  // A change of our presence only marks it as due. It is sent at the end of the turn or on a timer,
-  // as often as pacing.ts allows.
 
-  /** When we next write our presence into the edge's roster. */
-  get #publishAtMs(): number {
-    const isDisconnected = this.#enteredAtMs === NEVER
-    if (this.#rosterState === 'current' || isDisconnected) {
-      return NEVER
-    }
-
-    const isUrgent = this.isLarge || this.#rosterState === 'needed'
-    const intervalMs = isUrgent
-      ? sharedIntervalMs(this.#count, this.#otherSenders)
-      : SMALL_ROOM_PUBLISH_MS
-
-    return Math.max(0, this.#publishedAtMs + intervalMs)
-  }
-
-  #ownPresenceChanged(): void {
-    if (this.isLarge) {
-      this.#rosterState = 'needed'
-      return
-    }
-
-    this.#linkPacer.changed()
-
-    if (this.#rosterState === 'current') {
-      this.#rosterState = 'behind'
-    }
-  }
-
-  /** Sends our presence wherever it is due: to the roster, to new members, and after a change. */
   #sendPresence(): void {
-    if (!this.#hasEntered) {
-      return
-    }
-
-    if (this.#publishAtMs <= this.#nowMs) {
-      this.#rosterState = 'current'
-      this.#publishedAtMs = this.#nowMs
-      this.#effects.push({ kind: 'publishPresence' })
-    }
-
-    for (const member of this.#newMembers) {
-      if (member.ourPresence === 'unsent' && !this.isLarge) {
-        this.#presenceDue.add(member)
-      }
-    }
-
-    this.#newMembers.clear()
-
-    const change = this.#linkPacer.take(this.#nowMs)
-    if (change !== undefined && !this.isLarge) {
-      this.#sendPresenceChange(change)
-    }
-
-    for (const member of this.#presenceDue) {
-      if (member.isReachable && member.ourPresence !== 'sending') {
-        this.#sendPresenceReliably(member)
-      }
-    }
-  }
-
-  #sendPresenceChange(transport: 'message' | 'datagram'): void {
-    for (const member of this.#members.values()) {
-      if (member.departure !== undefined) {
-        continue
-      }
-
-      // Only one reliable update is in flight to a member at a time. While it is unacknowledged, we
-      // send this change as a datagram, and the reliable copy follows later.
-      const isDatagram = transport === 'datagram' || member.ourPresence === 'sending'
-      if (isDatagram && member.isReachable) {
-        this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
-      }
-
-      if (transport === 'message') {
-        this.#presenceDue.add(member)
-      }
-    }
-  }
-
-  #sendPresenceReliably(member: TrackedMember): void {
-    this.#presenceDue.delete(member)
-    member.ourPresence = 'sending'
-    this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'message' })
-  }
-
-  #presenceSettled(member: TrackedMember, isDelivered: boolean): void {
-    member.ourPresence = isDelivered ? 'sent' : 'unsent'
-
-    // A member that our link cannot reach depends on the roster for our presence.
-    if (!isDelivered && this.#rosterState === 'behind') {
-      this.#rosterState = 'needed'
+    if (this.#hasEntered) {
+      this.#ownPresence.sendDue(this.#nowMs)
     }
   }
 
@@ -625,7 +506,7 @@ export class MembershipMachine<Message>
       return
     }
 
-    const intervalMs = sharedIntervalMs(this.#count, otherSenders)
+    const intervalMs = sharedIntervalMs(this.#presentCount, otherSenders)
     const isAdmitted = this.#broadcastPacer.admits(intervalMs, this.#nowMs)
     this.#effects.push(
       isAdmitted ? { kind: 'sendUnreliableFrame', data } : { kind: 'dropUnreliable' },

@@ -1,0 +1,212 @@
+// Decides when our own presence is sent, and by which way. machine.ts reports the changes, and
+// calls `sendDue` after each batch of inputs and on a timer. pacing.ts sets the rates.
+//
+// In a small room, every change goes over our links to the members. We write it into the edge's
+// *roster* (its list of members) only rarely, for those that our links cannot reach. In a large
+// room, the roster is the only way.
+
+import { NEVER } from '../../base/units.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import type { MembershipEffect } from './host-interface.ts'
+import { LinkPacer, sharedIntervalMs } from './pacing.ts'
+
+/**
+ * Minimum interval at which we write our presence into the edge's roster in a small room. Members
+ * get it over their links, so the roster serves only newcomers that cannot reach us, and each write
+ * wakes the edge.
+ */
+const SMALL_ROOM_PUBLISH_MS = 30_000
+
+export interface PresenceRecipient {
+  readonly id: string
+  isReachable: boolean
+  /** Set when the member departs, which can be before the application has heard of it. */
+  departure?: 'left' | 'removed'
+  /** Whether we have ever sent it our presence over its link, and whether that is in progress. */
+  ourPresence: 'unsent' | 'sending' | 'sent'
+}
+
+interface Room {
+  /** Includes the members that have departed and are not forgotten yet. */
+  readonly members: ReadonlyMap<string, PresenceRecipient>
+  /** The number of members that have not departed. */
+  size(): number
+  emit(effect: MembershipEffect<never>): void
+}
+
+export class OwnPresence {
+  readonly #room: Room
+  readonly #linkPacer = new LinkPacer()
+  /** Members that will be sent our presence over their link as soon as that is possible. */
+  readonly #presenceDue = new Set<PresenceRecipient>()
+  /** The members that have arrived since we last sent presence. */
+  readonly #newMembers = new Set<PresenceRecipient>()
+  /** How many other members have recently sent presence or unreliable frames. */
+  #otherSenders = 0
+  /**
+   * Whether the edge's roster has our newest presence. If not, it is merely `behind` while the
+   * members get our presence over their links, and an update is `needed` if they depend on it.
+   */
+  #rosterState: 'current' | 'behind' | 'needed' = 'needed'
+  #publishedAtMs = Number.NEGATIVE_INFINITY
+  #isConnected = false
+
+  constructor(room: Room) {
+    this.#room = room
+  }
+
+  /** When `sendDue` next has something to send. */
+  get dueAtMs(): number {
+    return Math.min(this.#linkPacer.dueAtMs, this.#publishAtMs)
+  }
+
+  /** Marks our presence as changed. Nothing is sent until `sendDue`. */
+  changed(otherSenders: number): void {
+    this.#otherSenders = otherSenders
+
+    if (this.#isLarge) {
+      this.#rosterState = 'needed'
+      return
+    }
+
+    this.#linkPacer.changed()
+
+    if (this.#rosterState === 'current') {
+      this.#rosterState = 'behind'
+    }
+  }
+
+  /** Sends our presence wherever it is due: to the roster, to new members, and after a change. */
+  sendDue(nowMs: number): void {
+    if (this.#publishAtMs <= nowMs) {
+      this.#rosterState = 'current'
+      this.#publishedAtMs = nowMs
+      this.#room.emit({ kind: 'publishPresence' })
+    }
+
+    for (const member of this.#newMembers) {
+      this.#queueIfUnsent(member)
+    }
+
+    this.#newMembers.clear()
+
+    const transport = this.#linkPacer.take(nowMs)
+    if (transport !== undefined && !this.#isLarge) {
+      this.#sendPresenceChange(transport)
+    }
+
+    for (const member of this.#presenceDue) {
+      if (member.isReachable && member.ourPresence !== 'sending') {
+        this.#sendPresenceReliably(member)
+      }
+    }
+  }
+
+  get #isLarge(): boolean {
+    return this.#room.size() >= SMALL_ROOM_PEERS_MAX
+  }
+
+  // ---- the members' links -----------------------------------------------------------------------
+
+  memberArrived(member: PresenceRecipient): void {
+    this.#newMembers.add(member)
+  }
+
+  memberDeparted(member: PresenceRecipient): void {
+    this.#newMembers.delete(member)
+    this.#presenceDue.delete(member)
+  }
+
+  /** The member's presence shows that it lists us now. It may have refused ours until then. */
+  receivedOverLink(member: PresenceRecipient): void {
+    if (member.departure === undefined) {
+      this.#queueIfUnsent(member)
+    }
+  }
+
+  /**
+   * A member holds back our messages until it has our presence. It may lack the room key that it
+   * needs to read our presence from the roster, so we send that over the link first.
+   */
+  sendBeforeMessage(member: PresenceRecipient): void {
+    if (member.ourPresence === 'unsent') {
+      this.#sendPresenceReliably(member)
+    }
+  }
+
+  #queueIfUnsent(member: PresenceRecipient): void {
+    if (member.ourPresence === 'unsent' && !this.#isLarge) {
+      this.#presenceDue.add(member)
+    }
+  }
+
+  #sendPresenceChange(transport: 'message' | 'datagram'): void {
+    for (const member of this.#room.members.values()) {
+      if (member.departure !== undefined) {
+        continue
+      }
+
+      // Only one reliable update is in flight to a member at a time. While it is unacknowledged, we
+      // send this change as a datagram, and the reliable copy follows later.
+      const isDatagram = transport === 'datagram' || member.ourPresence === 'sending'
+      if (isDatagram && member.isReachable) {
+        this.#room.emit({ kind: 'sendPresence', member: member.id, as: 'datagram' })
+      }
+
+      if (transport === 'message') {
+        this.#presenceDue.add(member)
+      }
+    }
+  }
+
+  #sendPresenceReliably(member: PresenceRecipient): void {
+    this.#presenceDue.delete(member)
+    member.ourPresence = 'sending'
+    this.#room.emit({ kind: 'sendPresence', member: member.id, as: 'message' })
+  }
+
+  /** Handles the outcome of a reliable update. */
+  settled(member: PresenceRecipient, isDelivered: boolean): void {
+    member.ourPresence = isDelivered ? 'sent' : 'unsent'
+
+    // A member that our link cannot reach depends on the roster for our presence.
+    if (!isDelivered && this.#rosterState === 'behind') {
+      this.#rosterState = 'needed'
+    }
+  }
+
+  // ---- the edge's roster ------------------------------------------------------------------------
+
+  entered(): void {
+    this.#isConnected = true
+
+    // While we were disconnected, the others may have seen us leave. They then take our presence
+    // from the roster when we return, so the roster must be up to date.
+    if (this.#rosterState === 'behind') {
+      this.#rosterState = 'needed'
+    }
+  }
+
+  interrupted(): void {
+    this.#isConnected = false
+  }
+
+  /** Writes our presence into the roster again, although it has not changed. */
+  republish(): void {
+    this.#rosterState = 'needed'
+  }
+
+  /** When we next write our presence into the edge's roster. */
+  get #publishAtMs(): number {
+    if (this.#rosterState === 'current' || !this.#isConnected) {
+      return NEVER
+    }
+
+    const isUrgent = this.#isLarge || this.#rosterState === 'needed'
+    const intervalMs = isUrgent
+      ? sharedIntervalMs(this.#room.size(), this.#otherSenders)
+      : SMALL_ROOM_PUBLISH_MS
+
+    return Math.max(0, this.#publishedAtMs + intervalMs)
+  }
+}
