@@ -40,25 +40,25 @@ export class KeyChain {
   readonly #keys: RoomKey[] = []
   readonly #stepByKeyId = new Map<string, number>()
 
-  /** Starts a new epoch from a random secret. `tag` identifies the room. */
-  static create(tag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
+  /** Starts a new epoch from a random secret. */
+  static create(roomTag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
     const presence = presenceSecret(secret)
-    return new KeyChain(tag, { founders, added: [], step: 0, secret, presence })
+    return new KeyChain(roomTag, { founders, added: [], step: 0, secret, presence })
   }
 
   /**
    * Returns undefined if the seed is malformed. The ids of the keys are computed from the list of
    * holders, so a seed with a false list yields keys that nobody else uses.
    */
-  static from(tag: Uint8Array, seed: ChainSeed): KeyChain | undefined {
+  static from(roomTag: Uint8Array, seed: ChainSeed): KeyChain | undefined {
     const holders = [...seed.founders, ...seed.added]
     const hasDuplicates = new Set(holders).size < holders.length
     const isValid = seed.step <= seed.added.length && !hasDuplicates
 
-    return isValid ? new KeyChain(tag, seed) : undefined
+    return isValid ? new KeyChain(roomTag, seed) : undefined
   }
 
-  private constructor(tag: Uint8Array, { founders, added, step, secret, presence }: ChainSeed) {
+  private constructor(roomTag: Uint8Array, { founders, added, step, secret, presence }: ChainSeed) {
     this.presence = presenceKey(presence)
     this.listHash = listHash(founders)
     this.#founders = founders
@@ -70,7 +70,7 @@ export class KeyChain {
 
     // Each key's id depends on a running hash of all its holders. We lack the keys before the
     // seed's step, but must still add their holders to that hash.
-    let holdersHash = firstHoldersHash(tag, this.presence.id, this.listHash)
+    let holdersHash = firstHoldersHash(roomTag, this.presence.id, this.listHash)
     for (const member of added.slice(0, step)) {
       holdersHash = nextHoldersHash(holdersHash, member)
       this.#addHolder(member)

@@ -46,7 +46,11 @@ const URGENT_SPEEDUP = 4
  */
 const FAILED_ANNOUNCEMENTS_MAX = 2
 
+/** A time that has always passed. */
+const LONG_AGO = -NEVER
+
 export interface EpochsOptions {
+  /** Identifies the room, and binds the keys to it. */
   readonly tag: Uint8Array
   readonly members: MemberTable
   readonly store: KeyStore
@@ -84,6 +88,7 @@ interface Announcement {
 /** An epoch that we have started, whose record has not come back from the log yet. */
 interface PendingEpoch {
   readonly epoch: Epoch
+  /** How far we had read the log when we created it. */
   readonly seen: LogPosition
   /** When we appended the record. */
   readonly sentAtMs: number
@@ -103,7 +108,7 @@ export class Epochs {
   #unexpectedPaidUntilMs = FULL
   #pendingEpoch: PendingEpoch | undefined
   /** When it is our turn to start the epoch that is due. */
-  #turn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
+  #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we first noticed that another member keeps using a different epoch. */
   #disagreedAtMs = NEVER
   #mustExcludeOutsiders = false
@@ -206,7 +211,7 @@ export class Epochs {
     // A winning record normally cancels our own turn to start an epoch. Once several announced keys
     // have failed to come, we keep our turn, so that records cannot postpone it for ever.
     if (this.#failedAnnouncements < FAILED_ANNOUNCEMENTS_MAX) {
-      this.#turn = undefined
+      this.#ownTurn = undefined
     }
 
     const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
@@ -214,9 +219,9 @@ export class Epochs {
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     // We may have the key already. As a newcomer, we may even have received it as the current one.
-    const held = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
-    if (held !== undefined) {
-      this.obtained(held, undefined, nowMs)
+    const candidate = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
+    if (candidate !== undefined) {
+      this.#adoptIfAwaited(candidate, { answersNewcomerFetch: false }, nowMs)
     }
   }
 
@@ -245,10 +250,17 @@ export class Epochs {
     return fetch === this.#newcomerFetch || this.#isAnnounced(chain)
   }
 
-  /**
-   * Makes an epoch that we have just obtained current, if it is the one that we were waiting for.
-   */
-  obtained(epoch: Epoch, fetch: Fetch | undefined, nowMs: number): void {
+  /** Reports the epoch that a fetch has obtained. */
+  obtained(epoch: Epoch, fetch: Fetch, nowMs: number): void {
+    this.#adoptIfAwaited(epoch, { answersNewcomerFetch: fetch === this.#newcomerFetch }, nowMs)
+  }
+
+  /** Makes an epoch current if it is the one that we were waiting for. */
+  #adoptIfAwaited(
+    epoch: Epoch,
+    { answersNewcomerFetch }: { answersNewcomerFetch: boolean },
+    nowMs: number,
+  ): void {
     const isAnnounced = this.#isAnnounced(epoch.chain)
     if (isAnnounced) {
       this.#announcement = undefined
@@ -260,7 +272,6 @@ export class Epochs {
       this.#failedAnnouncements += 1
     }
 
-    const answersNewcomerFetch = fetch !== undefined && fetch === this.#newcomerFetch
     const wasAwaited = answersNewcomerFetch || isAnnounced
 
     // If the new key is already due for replacement, and would expire before the one that we send
@@ -291,14 +302,15 @@ export class Epochs {
     this.#watchNewcomerFetch(context)
     this.#watchAnnouncement(context)
 
-    if (!this.#updateTurn(context)) {
+    const isOurTurn = this.#scheduleOwnTurn(context)
+    if (!isOurTurn) {
       return undefined
     }
 
     const record = this.#startEpoch(context)
 
     // The state has changed, so this schedules the next wake-up, such as the record's timeout.
-    this.#updateTurn(context)
+    this.#scheduleOwnTurn(context)
     return record
   }
 
@@ -388,11 +400,11 @@ export class Epochs {
     return new Fetch(options, nowMs)
   }
 
-  /** Returns when the next epoch is due. That is `-NEVER`, or long ago, if we need one at once. */
+  /** Returns when the next epoch is due. That is `LONG_AGO` if we need one at once. */
   #dueAtMs(): number {
     const { current } = this.#store
     if (current === undefined || this.#mustExcludeOutsiders) {
-      return -NEVER
+      return LONG_AGO
     }
 
     const deadlineMs = Math.min(sendDeadlineMs(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
@@ -400,7 +412,7 @@ export class Epochs {
   }
 
   /** Schedules our turn if an epoch is due. Returns true if we should start that epoch now. */
-  #updateTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
+  #scheduleOwnTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
     // We normally start no epoch while another member's key is on its way. We stop waiting if
     // several announced keys were missing or useless, and the application cannot send.
     const isUsable = this.#store.usable(nowMs) !== undefined
@@ -409,29 +421,30 @@ export class Epochs {
     const waitsForKey = this.isExpectingKey && !isStuck
 
     // We also wait for our own record to come back from the log, if we have appended one.
-    const pendingEndsAtMs = (this.#pendingEpoch?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
+    const pendingEndsAtMs =
+      (this.#pendingEpoch?.sentAtMs ?? LONG_AGO) + EPOCH_PATIENCES * patienceMs
 
     const isDue =
       !waitsForKey &&
       this.#isDueOrSchedule(pendingEndsAtMs, nowMs) &&
       this.#isDueOrSchedule(this.#dueAtMs(), nowMs)
     if (!isDue) {
-      this.#turn = undefined
+      this.#ownTurn = undefined
       return false
     }
 
     const isUrgent = !isUsable || this.#mustExcludeOutsiders
-    const hasBecomeUrgent = isUrgent && this.#turn?.isUrgent === false
-    if (this.#turn === undefined || hasBecomeUrgent) {
+    const hasBecomeUrgent = isUrgent && this.#ownTurn?.isUrgent === false
+    if (this.#ownTurn === undefined || hasBecomeUrgent) {
       // The member with the lowest slot goes at once. The delay of the others grows only
       // logarithmically, so that many frozen members cannot hold up the room for long.
       const turns = Math.log2(1 + this.#options.members.rankOf(self.slot))
       const delayMs = (turns * patienceMs) / (isUrgent ? URGENT_SPEEDUP : 1)
-      const atMs = Math.min(nowMs + delayMs, this.#turn?.atMs ?? NEVER)
-      this.#turn = { atMs, isUrgent }
+      const atMs = Math.min(nowMs + delayMs, this.#ownTurn?.atMs ?? NEVER)
+      this.#ownTurn = { atMs, isUrgent }
     }
 
-    return this.#isDueOrSchedule(this.#turn.atMs, nowMs)
+    return this.#isDueOrSchedule(this.#ownTurn.atMs, nowMs)
   }
 
   /** Creates an epoch. Returns its record, unless we are alone or over our rate limit. */
@@ -441,7 +454,7 @@ export class Epochs {
 
     // The others would ignore a record beyond our rate, so we leave the turn to the next member.
     if (!isAlone && !takeRecordToken(members.present(self.hash) as ObservedMember, nowMs)) {
-      this.#turn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
+      this.#ownTurn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
       return undefined
     }
 
@@ -491,7 +504,7 @@ export class Epochs {
     }
 
     if (!isExpiring(epoch, nowMs)) {
-      this.#turn = undefined
+      this.#ownTurn = undefined
       this.#failedAnnouncements = 0
     }
   }

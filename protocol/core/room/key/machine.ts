@@ -1,30 +1,23 @@
 // The machine behind a room's key. It follows the room's log, hands out the keys with which frames
 // are sealed and opened, and fetches and serves keys over links. README.md explains the design.
 //
-// It connects four parts: key-store.ts decides whether we may send under a key, epochs.ts which key
-// is current, waiting-frames.ts which other keys to fetch, and key-server.ts whom to answer.
+// It connects these parts: key-store.ts decides whether we may send under a key, epochs.ts which
+// key is current, and key-server.ts whom to answer. sealing-keys.ts and opening-keys.ts answer the
+// host's requests for keys, and waiting-frames.ts decides which missing keys to fetch.
 //
 // An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
 // the log. Its *holders* are the members that may have its keys. To *seal* a frame is to encrypt
 // and sign it, and to *open* it is the reverse. The machine's *host*
 // (client/core/room/key-session.ts) does that with the keys that it gets from here.
 
-import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { KeyChain } from './chain.ts'
-import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
+import { listHash, presenceKey } from './crypto/schedule.ts'
 import { type EpochContext, Epochs } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
-import { NO_KEY } from './frames.ts'
-import type {
-  RoomKeyEffect,
-  RoomKeyInput,
-  RoomKeyOptions,
-  SendingRule,
-  WaitingSender,
-} from './host-interface.ts'
+import type { RoomKeyEffect, RoomKeyInput, RoomKeyOptions, SendingRule } from './host-interface.ts'
 import { KeyServer } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
 import {
@@ -33,22 +26,17 @@ import {
   OPERATIONS_PER_FETCH,
   PATIENCE_MAX_MS,
   PATIENCE_MIN_MS,
-  PRESENCE_EPOCHS,
 } from './limits.ts'
+import { LogProgress } from './log-progress.ts'
 import { inLogOrder, type MemberEntry, MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
+import { OpeningKeys } from './opening-keys.ts'
 import { isAfter } from './position.ts'
-import type { FrameKind, KeyFailure, LogPosition } from './types.ts'
-import { type WaitingFrame, WaitingFrames } from './waiting-frames.ts'
+import { SealingKeys, satisfies } from './sealing-keys.ts'
+import type { LogPosition } from './types.ts'
+import { WaitingFrames } from './waiting-frames.ts'
 
 export type { RoomKeyEffect, RoomKeyInput } from './host-interface.ts'
-
-/** The number of the room's earlier logs whose frames we accept as sent after our join. */
-const KNOWN_LOGS_MAX = 8
-
-function satisfies(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
-  return !withoutFormerMembers || epoch.outsiders.size === 0
-}
 
 export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #options: RoomKeyOptions
@@ -57,10 +45,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #epochs: Epochs
   readonly #server: KeyServer
   readonly #frames: WaitingFrames
-  /** The host's requests for a key with which to seal a frame. `#serveSenders` answers them. */
-  #senders: WaitingSender[] = []
-  /** True if we have dropped an unreliable frame since we last had a usable key. */
-  #isDroppingFrames = false
+  readonly #opening: OpeningKeys
+  readonly #sealing: SealingKeys
+  readonly #log = new LogProgress()
   #effects: RoomKeyEffect[] = []
 
   /** Undefined until we first enter the room. */
@@ -73,18 +60,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
    * `#entered`, once we have all of them and can sort them into the order of the log.
    */
   readonly #pendingJoins = new Map<string, MemberEntry>()
-  /** The last join or record that we have seen. */
-  #seen: LogPosition = { log: 0, index: 0 }
-  /** Where our membership began. A restart of the edge does not end a membership. */
-  #membershipStart: LogPosition = this.#seen
-  /** The ids of the logs in which we have been a member. Each restart of the edge begins a log. */
-  readonly #knownLogs = new BoundedMap<number, true>(KNOWN_LOGS_MAX)
 
   /** The unit of all waits for other members. It grows on an overloaded device (limits.ts). */
   #patienceMs = PATIENCE_MIN_MS
   #isMeasuring = false
-  /** The count of epochs at which our presence must be sealed with a newer key. */
-  #resealAtEpoch = NEVER
   #wakeAtMs = NEVER
   #isClosed = false
 
@@ -95,6 +74,21 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#epochs = new Epochs({ ...options, members: this.#members, store: this.#store })
     this.#server = new KeyServer(this.#members, this.#store)
     this.#frames = new WaitingFrames(this.#members)
+
+    const parts = {
+      members: this.#members,
+      store: this.#store,
+      log: this.#log,
+      markUsed: (epoch: Epoch, nowMs: number) => this.#epochs.used(epoch, this.#patienceMs, nowMs),
+      emit: (effect: RoomKeyEffect) => this.#effects.push(effect),
+    }
+
+    this.#opening = new OpeningKeys({
+      ...parts,
+      frames: this.#frames,
+      isConnected: () => this.#isConnected,
+    })
+    this.#sealing = new SealingKeys({ ...options, ...parts, epochs: this.#epochs })
   }
 
   get wakeAtMs(): number | undefined {
@@ -103,7 +97,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   /** The last join or record that we have seen. */
   get seen(): LogPosition {
-    return this.#seen
+    return this.#log.lastSeen
   }
 
   /** True if a frame that was sealed under this key may still be sent. */
@@ -169,19 +163,17 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#recordLogged(input, nowMs)
 
       case 'ownRecord':
-        this.#markSeen(input.at)
+        this.#log.markSeen(input.at)
         return this.#epochs.ownRecordLogged(input.at, nowMs)
 
       case 'open':
-        return this.#receiveFrame(input, nowMs)
+        return this.#opening.request(input, nowMs)
 
       case 'seal':
-        this.#senders.push(input)
-        return
+        return this.#sealing.request(input)
 
       case 'cancelSeal':
-        this.#senders = this.#senders.filter(({ token }) => token !== input.token)
-        return
+        return this.#sealing.cancel(input.token)
 
       case 'request': {
         const expiresAtMs = nowMs + FETCH_PATIENCES * this.#patienceMs
@@ -223,16 +215,11 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#markSeen(member.joinedAt)
+    this.#log.markSeen(member.joinedAt)
 
     if (isNew) {
       this.#store.admit(member.hash)
-
-      // The new key may open waiting frames. Presence frames are skipped: a join yields no key for
-      // them, and in a large room there can be one for every member.
-      this.#frames.removeWhere(
-        (frame) => frame.frameKind !== 'presence' && this.#tryToOpen(frame, nowMs),
-      )
+      this.#opening.retryAfterJoin(nowMs)
     }
   }
 
@@ -264,24 +251,16 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #entered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
     const { self, continuity, atMs } = input
     const isNewMembership = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
-    if (isNewMembership) {
-      this.#membershipStart = self.joinedAt
-    }
 
     this.#self = self
     this.#isConnected = true
     this.#interruptedAtMs = NEVER
-    this.#knownLogs.set(self.joinedAt.log, true)
+    this.#log.entered(self.joinedAt, { isNewMembership })
     this.#members.set(self)
     this.#store.entered(atMs)
 
-    // Positions from before a restart of the edge mean nothing in its new log.
-    if (this.#seen.log !== self.joinedAt.log) {
-      this.#seen = self.joinedAt
-    }
-
     for (const { entry } of this.#members.all()) {
-      this.#markSeen(entry.joinedAt)
+      this.#log.markSeen(entry.joinedAt)
     }
 
     for (const member of inLogOrder([...this.#pendingJoins.values()])) {
@@ -297,7 +276,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#epochs.entered(this.#epochContext(self, nowMs))
     this.#frames.restart(nowMs)
-    this.#retryWaitingFrames(nowMs)
+    this.#opening.retryAll(nowMs)
   }
 
   #recordLogged(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
@@ -306,95 +285,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#markSeen(input.at)
+    this.#log.markSeen(input.at)
     const context = this.#epochContext(this.#self, nowMs)
     this.#epochs.recordLogged(announcer, input.record, input.at, context)
-  }
-
-  #markSeen(position: LogPosition): void {
-    if (isAfter(position, this.#seen)) {
-      this.#seen = position
-    }
-  }
-
-  // ---- received frames --------------------------------------------------------------------------
-  //
-  // A frame whose key we have is answered at once. Any other waits while we fetch its key.
-
-  #receiveFrame(frame: WaitingFrame, nowMs: number): void {
-    if (frame.frameKind === 'presence') {
-      this.#store.presenceSealed(frame.sender, frame.keyId, nowMs)
-    }
-
-    if (this.#tryToOpen(frame, nowMs)) {
-      return
-    }
-
-    // An unreliable frame is given up at once, but its key is fetched for the sake of later ones.
-    this.#frames.add(frame, nowMs)
-
-    if (frame.frameKind === 'unreliable') {
-      this.#effects.push({ kind: 'openWith', token: frame.token, key: 'key-unavailable' })
-    }
-  }
-
-  #retryWaitingFrames(nowMs: number): void {
-    this.#frames.removeWhere((frame) => this.#tryToOpen(frame, nowMs))
-  }
-
-  /** Hands out the frame's key, or the reason why there is none. Returns false if it must wait. */
-  #tryToOpen(frame: WaitingFrame, nowMs: number): boolean {
-    const { token, frameKind, keyId } = frame
-    const key = this.#store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
-    if (key === undefined) {
-      return false
-    }
-
-    const [epoch] = this.#store.withKey(keyId)
-    if (epoch !== undefined) {
-      this.#epochs.used(epoch, this.#patienceMs, nowMs)
-    }
-
-    this.#effects.push({ kind: 'openWith', token, key })
-    return true
-  }
-
-  /** Returns why a missing key is not worth fetching, or undefined if it is. */
-  #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
-    // A presence frame stays in the roster after later joins, and newcomers are given its key, so
-    // none of the reasons below applies to it.
-    if (frameKind === 'presence') {
-      return undefined
-    }
-
-    // The sender had not seen us join, so it sealed the frame under a key that is not for us.
-    const isBeforeOurJoin = isAfter(this.#membershipStart, seen) || !this.#knownLogs.has(seen.log)
-    if (this.#isConnected && isBeforeOurJoin) {
-      return 'not-for-us'
-    }
-
-    // This frame only reports that a message was lost, and has no key.
-    if (keyId === NO_KEY) {
-      return 'key-unavailable'
-    }
-
-    // Once a sender has used a key that nobody gave us, we ask only that sender for its keys. So we
-    // give up if it names the same key again, or if it has left.
-    const failedKeyId = this.#members.known(sender)?.unavailableKeyId
-    const hasNobodyToAsk = failedKeyId !== undefined && this.#members.present(sender) === undefined
-    return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
-  }
-
-  /** Reports the frames as unreadable, and remembers that their senders named unavailable keys. */
-  #failFrames(frames: readonly WaitingFrame[]): void {
-    for (const { token, sender, keyId } of frames) {
-      const member = this.#members.known(sender)
-      if (member !== undefined) {
-        member.unavailableKeyId = keyId
-      }
-
-      this.#effects.push({ kind: 'openWith', token, key: 'key-unavailable' })
-    }
   }
 
   // ---- fetching ---------------------------------------------------------------------------------
@@ -443,7 +336,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#effects.push({ kind: 'drop', reason: 'not-a-key' })
     }
 
-    this.#retryWaitingFrames(nowMs)
+    this.#opening.retryAll(nowMs)
 
     // The member that used this key named one that exists, so we stop holding an earlier
     // unavailable key against it.
@@ -455,7 +348,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     // If even the member that used a key cannot supply it, its frames need not wait for others.
     if (from === fetch.options.source) {
-      this.#failFrames(
+      this.#opening.fail(
         this.#frames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
       )
     }
@@ -546,7 +439,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#store.sweep(nowMs)
     }
 
-    if (this.#senders.some(({ withoutFormerMembers }) => withoutFormerMembers)) {
+    if (this.#sealing.needsKeyWithoutFormerMembers) {
       this.#epochs.excludeOutsiders()
     }
 
@@ -560,16 +453,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     // We do not send while joins are pending, because the key has not been advanced for those
     // members yet, and they could not read the frame.
     const usable = this.#pendingJoins.size === 0 ? this.#store.usable(nowMs) : undefined
-    this.#serveSenders(usable, nowMs)
+    this.#sealing.serve(usable, nowMs)
 
     // Newcomers wait while a newer key is on its way to us.
     const chainForNewcomers = this.#epochs.isExpectingKey ? undefined : usable?.chain
     this.#effects.push(...this.#server.serve(chainForNewcomers, nowMs))
-
-    if (this.#epochs.count >= this.#resealAtEpoch) {
-      this.#resealAtEpoch = NEVER
-      this.#effects.push({ kind: 'resealPresence' })
-    }
+    this.#sealing.resealPresenceIfDue()
 
     const nextEpochAtMs = this.#isConnected && !this.#isMeasuring ? this.#epochs.wakeAtMs : NEVER
     this.#wakeAtMs = Math.min(wakeAtMs, nextEpochAtMs, this.#store.sweepAtMs)
@@ -584,7 +473,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#measureDeviceSpeed()
     }
 
-    this.#failFrames(this.#frames.takeExpired(patienceMs, nowMs))
+    this.#opening.fail(this.#frames.takeExpired(patienceMs, nowMs))
 
     // A key that is already on its way will probably open the waiting frames too.
     if (!this.#epochs.isExpectingKey) {
@@ -603,51 +492,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return wakeAtMs
   }
 
-  /** Hands the usable key, if there is one, to the frames that wait to be sealed. */
-  #serveSenders(usable: Epoch | undefined, nowMs: number): void {
-    if (usable !== undefined) {
-      this.#isDroppingFrames = false
-    }
-
-    const waiting: WaitingSender[] = []
-    for (const sender of this.#senders) {
-      const { token, frameKind } = sender
-
-      if (usable !== undefined && satisfies(usable, sender)) {
-        this.#isDroppingFrames = false
-        const key = this.#use(usable, frameKind, nowMs)
-        this.#effects.push({ kind: 'sealWith', token, key, seen: this.#seen })
-      } else if (frameKind === 'unreliable') {
-        // An unreliable frame is dropped rather than delayed.
-        this.#isDroppingFrames = true
-        this.#effects.push({ kind: 'sealWith', token, key: undefined, seen: this.#seen })
-      } else {
-        waiting.push(sender)
-      }
-    }
-
-    this.#senders = waiting
-  }
-
-  /** Returns the key with which to seal a frame, and records that the epoch is in use. */
-  #use(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
-    this.#epochs.used(epoch, this.#patienceMs, nowMs)
-
-    if (frameKind !== 'presence') {
-      return epoch.chain.newest
-    }
-
-    const { self, random } = this.#options
-    this.#store.presenceSealed(self, epoch.chain.presence.id, nowMs)
-
-    // The random factor keeps the members from all sealing their presence again in the same epoch.
-    this.#resealAtEpoch = this.#epochs.count + PRESENCE_EPOCHS * (1 + random())
-
-    return epoch.chain.presence
-  }
-
   #epochContext(self: MemberEntry, nowMs: number): EpochContext {
-    const hasWaitingSender = this.#senders.length > 0 || this.#isDroppingFrames
-    return { self, seen: this.#seen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
+    const { hasWaitingSender } = this.#sealing
+    return { self, seen: this.#log.lastSeen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
   }
 }

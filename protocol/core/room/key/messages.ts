@@ -20,6 +20,7 @@ const SECRET = t.mapped(
   (secret) => secret,
 )
 
+/** In an answer, `wanted` repeats that of the request. */
 export const KEY_MESSAGE = t.union({
   /** Asks for the key with the id `wanted`, or for the `CURRENT` one. */
   request: {

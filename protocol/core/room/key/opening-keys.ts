@@ -1,0 +1,120 @@
+// Answers the host's requests for the keys with which it *opens* (decrypts) received frames. A
+// frame whose key we have is answered at once. Any other waits while its key is fetched, unless we
+// can tell that the key will not come. machine.ts calls `retryAll` when a key has arrived.
+
+import { NO_KEY } from './frames.ts'
+import type { RoomKeyEffect } from './host-interface.ts'
+import type { Epoch, KeyStore } from './key-store.ts'
+import type { LogProgress } from './log-progress.ts'
+import type { MemberTable } from './members.ts'
+import type { KeyFailure } from './types.ts'
+import type { WaitingFrame, WaitingFrames } from './waiting-frames.ts'
+
+interface OpeningKeysOptions {
+  readonly members: MemberTable
+  readonly store: KeyStore
+  readonly log: LogProgress
+  readonly frames: WaitingFrames
+  isConnected(): boolean
+  /** Starts the time for which this series of keys may be used, if it has not started yet. */
+  markUsed(epoch: Epoch, nowMs: number): void
+  emit(effect: RoomKeyEffect): void
+}
+
+export class OpeningKeys {
+  readonly #options: OpeningKeysOptions
+
+  constructor(options: OpeningKeysOptions) {
+    this.#options = options
+  }
+
+  request(frame: WaitingFrame, nowMs: number): void {
+    const { store, frames, emit } = this.#options
+    if (frame.frameKind === 'presence') {
+      store.presenceSealed(frame.sender, frame.keyId, nowMs)
+    }
+
+    if (this.#tryToOpen(frame, nowMs)) {
+      return
+    }
+
+    // An unreliable frame is given up at once, but its key is fetched for the sake of later ones.
+    frames.add(frame, nowMs)
+
+    if (frame.frameKind === 'unreliable') {
+      emit({ kind: 'openWith', token: frame.token, key: 'key-unavailable' })
+    }
+  }
+
+  /** A join has advanced the room key, which may open waiting frames. */
+  retryAfterJoin(nowMs: number): void {
+    // A join yields no key for presence, and a large room can have such a frame for every member.
+    this.#options.frames.removeWhere(
+      (frame) => frame.frameKind !== 'presence' && this.#tryToOpen(frame, nowMs),
+    )
+  }
+
+  retryAll(nowMs: number): void {
+    this.#options.frames.removeWhere((frame) => this.#tryToOpen(frame, nowMs))
+  }
+
+  /** Hands out the frame's key, or the reason why there is none. Returns false if it must wait. */
+  #tryToOpen(frame: WaitingFrame, nowMs: number): boolean {
+    const { store, markUsed, emit } = this.#options
+    const { token, frameKind, keyId } = frame
+
+    const key = store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
+    if (key === undefined) {
+      return false
+    }
+
+    const [epoch] = store.withKey(keyId)
+    if (epoch !== undefined) {
+      markUsed(epoch, nowMs)
+    }
+
+    emit({ kind: 'openWith', token, key })
+    return true
+  }
+
+  /** Returns why a missing key is not worth fetching, or undefined if it is. */
+  #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
+    const { members, log, isConnected } = this.#options
+
+    // A presence frame stays in the roster after later joins, and newcomers are given its key, so
+    // none of the reasons below applies to it.
+    if (frameKind === 'presence') {
+      return undefined
+    }
+
+    // The sender had not seen us join, so it sealed the frame under a key that is not for us.
+    if (isConnected() && log.isBeforeOurJoin(seen)) {
+      return 'not-for-us'
+    }
+
+    // This frame only reports that a message was lost, and has no key.
+    if (keyId === NO_KEY) {
+      return 'key-unavailable'
+    }
+
+    // Once a sender has used a key that nobody gave us, we ask only that sender for its keys. So we
+    // give up if it names the same key again, or if it has left.
+    const failedKeyId = members.known(sender)?.unavailableKeyId
+    const hasNobodyToAsk = failedKeyId !== undefined && members.present(sender) === undefined
+    return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
+  }
+
+  /** Reports the frames as unreadable, and remembers that their senders named unavailable keys. */
+  fail(frames: readonly WaitingFrame[]): void {
+    const { members, emit } = this.#options
+
+    for (const { token, sender, keyId } of frames) {
+      const member = members.known(sender)
+      if (member !== undefined) {
+        member.unavailableKeyId = keyId
+      }
+
+      emit({ kind: 'openWith', token, key: 'key-unavailable' })
+    }
+  }
+}
