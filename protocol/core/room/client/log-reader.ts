@@ -127,8 +127,8 @@ export class LogReader {
 
   /** The log has a gap if fewer entries were replayed than its positions have advanced. */
   #compareLogs(welcome: WelcomeFrame, replayedCount: number): Resumption {
-    const isFirstEntry = this.log.id === 0
-    if (isFirstEntry) {
+    const isFirstJoin = this.log.id === 0
+    if (isFirstJoin) {
       // On a first join, our own join is normally the newest entry. If it is not, the room admitted
       // us on an earlier socket whose welcome never arrived, and we have missed the entries since.
       return { log: 'first', hasGap: welcome.position > welcome.joinPosition }
@@ -181,7 +181,7 @@ export class LogReader {
     }
 
     const isKnown = this.roster.at(frame.address)?.joinPosition === listed.joinPosition
-    return isKnown ? [] : this.roster.see(listed)
+    return isKnown ? [] : this.roster.upsert(listed)
   }
 
   /** Applies one entry of the log. */
@@ -228,7 +228,7 @@ export class LogReader {
     }
 
     // The roster ignores an entry whose session belongs to another peer.
-    const changes = this.roster.see(entry)
+    const changes = this.roster.upsert(entry)
     const member = this.roster.at(entry.address)
     const isAccepted = member !== undefined && equalBytes(member.session, entry.session)
 
@@ -243,7 +243,7 @@ export class LogReader {
           ? this.roster.leave(frame.address, 'timeout')
           : this.roster.markAbsent(frame.address)
       case 'returned':
-        return this.#isOwn(frame.member) ? [] : this.roster.see(frame.member)
+        return this.#isOwn(frame.member) ? [] : this.roster.upsert(frame.member)
       case 'metadata':
         return this.roster.setMetadata(frame.address, frame.metadata)
       case 'access':

@@ -17,7 +17,7 @@
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { NEVER, NO_BYTES } from '../../base/units.ts'
+import { NEVER } from '../../base/units.ts'
 import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../reconnecting-socket/types.ts'
 import { trySplitFrames } from '../../wire/batch.ts'
@@ -26,24 +26,24 @@ import {
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   REFUSAL,
-  WIRE_VERSION,
 } from '../../wire/frame-registry.ts'
 import {
   encode,
   type Frame,
-  type JoinFrame,
   relayInPlace,
   tryDecode,
   type WelcomeFrame,
 } from '../../wire/frames.ts'
 import { AWAITED_MAX, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
+import { GracePeriods } from './grace-periods.ts'
 import type {
   EndReason,
   RoomClientConfig,
   RoomClientEffect,
   RoomClientInput,
 } from './host-interface.ts'
+import { JoinBuilder } from './join-builder.ts'
 import { type LogEvent, LogReader, type OwnEntry, type RosterFrame } from './log-reader.ts'
 import { RecentSenders } from './recent-senders.ts'
 import type { Roster } from './roster.ts'
@@ -59,14 +59,6 @@ export type {
 
 /** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
-/** Minimum interval between the sweeps that we send because a grace period has ended. */
-const GRACE_SWEEP_INTERVAL_MS = 1_000
-/**
- * A new socket normally gets a *replay* of the log entries that we have missed, which may be more
- * than a slow connection can download within the join timeout. Once this many sockets in a row have
- * broken between the welcome and the end of the roster, we therefore ask for no replay.
- */
-const UNFINISHED_REPLAYS_MAX = 2
 /**
  * A room that has restarted has forgotten its members. The first few members to return act as
  * *witnesses*, and tell it who else was there. This is their number.
@@ -87,27 +79,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #socket: ReconnectingSocket
   readonly #reader: LogReader
   readonly #clock = new EdgeClock()
-  readonly #senders = new RecentSenders()
-  #window = new SendWindow()
-  #credentials: Uint8Array
-  #audience = 0
-  #metadata: Uint8Array
-  /** The metadata that we sent in our last join, which may differ from the current one. */
-  #joinedMetadata: Uint8Array
+  readonly #recentSenders = new RecentSenders()
+  #sendWindow = new SendWindow()
+  readonly #joins: JoinBuilder
+  readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
   #framesBeforeEntering: Frame[] = []
-  /** How many sockets in a row broke between the welcome and the end of the roster. */
-  #unfinishedReplays = 0
-  /**
-   * The highest `connectedAtMs` (or *term*) that we have seen. Clients elect the room's host by
-   * these values, so they must keep increasing. We send this one in each join, so that a room which
-   * has restarted can continue above it.
-   */
-  #highestTerm = 0
-  /** When the grace period of each reconnecting member ends, by its address. */
-  readonly #graceEndsMs = new Map<number, number>()
-  #graceSweptAtMs = Number.NEGATIVE_INFINITY
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
   #needsClockSync = false
   #nowMs = 0
@@ -121,9 +99,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#config = config
     this.#reader = new LogReader(config.session, config.dropsLostMembers ?? false)
     this.roster = this.#reader.roster
-    this.#credentials = config.credentials ?? NO_BYTES
-    this.#metadata = config.metadata
-    this.#joinedMetadata = config.metadata
+    this.#joins = new JoinBuilder(config)
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
       do: (effect) => (effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect)),
       connect: (socket, pass) => this.#connect(socket, pass),
@@ -160,7 +136,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** The number of other members that have recently sent metadata or unreliable broadcasts. */
   activeSenders(nowMs: number): number {
-    return this.#senders.count(nowMs)
+    return this.#recentSenders.count(nowMs)
   }
 
   canReach(connectionId: string): boolean {
@@ -175,7 +151,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     let next = this.#socket.wakeAtMs
     if (this.state === 'joined') {
-      next = Math.min(next, this.#sendAtMs, this.#graceSweepAtMs, this.roster.awaitedUntilMs)
+      next = Math.min(
+        next,
+        this.#sendAtMs,
+        this.#gracePeriods.sweepAtMs,
+        this.roster.awaitedUntilMs,
+      )
     }
 
     return next === NEVER ? undefined : next
@@ -186,18 +167,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * a pong.
    */
   get #sendAtMs(): number {
-    const isWindowOpen = this.#window.available > 0
+    const isWindowOpen = this.#sendWindow.available > 0
     return isWindowOpen ? (this.outgoing.wakeAtMs() ?? NEVER) : NEVER
-  }
-
-  /** When the next grace period ends, but not too soon after our last sweep for one. */
-  get #graceSweepAtMs(): number {
-    let firstEndMs = NEVER
-    for (const endMs of this.#graceEndsMs.values()) {
-      firstEndMs = Math.min(firstEndMs, endMs)
-    }
-
-    return Math.max(firstEndMs, this.#graceSweptAtMs + GRACE_SWEEP_INTERVAL_MS)
   }
 
   receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
@@ -218,7 +189,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       case 'socketText':
         if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
-          this.#window.pongReceived()
+          this.#sendWindow.pongReceived()
           this.#clock.answered(nowMs)
         }
 
@@ -238,12 +209,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return
 
       case 'identify':
-        this.#credentials = input.credentials
-        this.#audience = input.audience
-        return
+        return this.#joins.identify(input.credentials, input.audience)
 
       case 'describe':
-        this.#metadata = input.metadata
+        this.#joins.metadata = input.metadata
         if (this.state === 'joined') {
           this.#sendMetadata()
         }
@@ -283,48 +252,20 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #connect(socket: number, pass: string): void {
     this.#framesBeforeEntering = []
-    this.#window = new SendWindow()
+    this.#sendWindow = new SendWindow()
     this.#unreportedBytes = 0
-    this.#joinedMetadata = this.#metadata
     this.#lastWelcome = undefined
 
-    const join: JoinFrame = {
-      kind: 'join',
-      version: WIRE_VERSION,
-      peer: this.#config.peer,
-      session: this.#config.sessionSecret,
-      // The host may replace the empty hello with the first handshake message.
-      hello: new Uint8Array(),
-      stay: this.#describeMembership(),
-      metadata: this.#metadata,
-    }
-
-    this.#emit({ kind: 'openSocket', socket, join, pass })
-  }
-
-  /**
-   * Returns the part of the join frame that lets the room continue our membership: which log we
-   * have read and how far, and our credentials. A `logId` of 0 asks for no replay.
-   */
-  #describeMembership(): NonNullable<JoinFrame['stay']> {
-    const wantsReplay =
-      !this.#config.dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
-    return {
-      logId: wantsReplay ? this.log.id : 0,
-      position: this.log.position,
-      audience: this.#audience,
-      term: this.#highestTerm,
-      credentials: this.#credentials,
-    }
+    this.#emit({ kind: 'openSocket', socket, join: this.#joins.nextJoin(this.log), pass })
   }
 
   #handleLostSocket(): void {
     if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
-      this.#unfinishedReplays++
+      this.#joins.replayBrokeOff()
     }
 
     this.#framesBeforeEntering = []
-    this.#graceEndsMs.clear()
+    this.#gracePeriods.clear()
     this.roster.socketLost()
     this.outgoing.clear()
   }
@@ -346,7 +287,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#emitEvents(this.roster.departAwaited())
     }
 
-    if (nowMs >= this.#graceSweepAtMs) {
+    if (nowMs >= this.#gracePeriods.sweepAtMs) {
       this.#sweepAfterGracePeriod(nowMs)
     }
 
@@ -358,13 +299,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * that, so we send a sweep, which makes it announce the member's leave on time.
    */
   #sweepAfterGracePeriod(nowMs: number): void {
-    this.#graceSweptAtMs = nowMs
-
-    for (const [address, endMs] of this.#graceEndsMs) {
-      if (endMs <= nowMs) {
-        this.#graceEndsMs.delete(address)
-      }
-    }
+    this.#gracePeriods.removeEnded(nowMs)
 
     if (this.#isOurTurnToSweep()) {
       this.#sendUrgently({ kind: 'sweep' })
@@ -378,7 +313,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #ping(socket: number): void {
-    this.#window.pingSent()
+    this.#sendWindow.pingSent()
     this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendText', socket, text: KEEP_ALIVE_PING })
   }
@@ -392,7 +327,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #sweepInsteadOfPing(socket: number): boolean {
     // The send window cannot tell pongs apart, so only one ping may be unanswered at a time. A
     // sweep has its own answer, so we always use one while we are waiting for a pong.
-    const shouldSweep = this.#isOurTurnToSweep() || this.#window.awaitsPong || this.#needsClockSync
+    const shouldSweep =
+      this.#isOurTurnToSweep() || this.#sendWindow.awaitsPong || this.#needsClockSync
     if (!shouldSweep) {
       return false
     }
@@ -475,7 +411,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         }
 
         if (frame.kind === 'broadcast') {
-          this.#senders.record(frame.address, nowMs)
+          this.#recentSenders.record(frame.address, nowMs)
         }
 
         return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
@@ -526,16 +462,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       // Every newcomer publishes its presence once, which does not make it an active sender.
       const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
       if (isUpdate) {
-        this.#senders.record(frame.address, nowMs)
+        this.#recentSenders.record(frame.address, nowMs)
       }
     }
 
     if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
-      this.#graceEndsMs.set(frame.address, nowMs + frame.graceMs)
+      this.#gracePeriods.start(frame.address, nowMs + frame.graceMs)
     } else if (frame.kind === 'returned') {
-      this.#graceEndsMs.delete(frame.member.address)
+      this.#gracePeriods.cancel(frame.member.address)
     } else if (frame.kind === 'left') {
-      this.#graceEndsMs.delete(frame.address)
+      this.#gracePeriods.cancel(frame.address)
     }
 
     const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
@@ -558,8 +494,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #enter(welcome: WelcomeFrame, nowMs: number): void {
     const frames = this.#framesBeforeEntering
     this.#framesBeforeEntering = []
-    this.#unfinishedReplays = 0
-    this.#highestTerm = Math.max(this.#highestTerm, welcome.connectedAtMs)
+    this.#joins.entered(welcome)
 
     this.#socket.joined(welcome.keepAliveMs, nowMs)
     this.outgoing.setRates(
@@ -571,41 +506,50 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const knownBefore = this.roster.size
     this.#emitEvents(this.#reader.enter(welcome, frames, nowMs))
 
-    // After a restart, the room replays its new log to a returning member only if another member
-    // confirms that it was there before. If we are among the first to return, we therefore list the
-    // members that have not returned yet.
-    const awaited = this.roster.awaited()
-    const returnedCount = knownBefore - awaited.length
-    const isWitness = awaited.length > 0 && returnedCount < WITNESSES
-    if (isWitness && !this.#config.dropsLostMembers) {
-      this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
-    }
-
+    this.#reportAwaitedMembers(knownBefore)
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
-
-    // The roster does not say when a reconnecting member lost its socket, so we assume that its
-    // grace period begins now. Members that have not returned since a restart have a timer of their
-    // own.
-    for (const { address, attendance, joinPosition } of this.roster.members()) {
-      const isInCurrentLog = joinPosition > 0
-      if (attendance === 'absent' && isInCurrentLog) {
-        this.#graceEndsMs.set(address, nowMs + RECONNECT_GRACE_MS)
-      }
-    }
+    this.#startGracePeriods(nowMs)
 
     // Our metadata may have changed while the socket was connecting.
-    if (this.#joinedMetadata !== this.#metadata) {
+    if (this.#joins.hasNewerMetadata) {
       this.#sendMetadata()
     }
 
     this.#flush(nowMs)
   }
 
+  /**
+   * After a restart, the room replays its new log to a returning member only if another member
+   * confirms that it was there before. If we are among the first to return, we therefore list the
+   * members that have not returned yet. `knownBefore` is how many we knew before the restart.
+   */
+  #reportAwaitedMembers(knownBefore: number): void {
+    const awaited = this.roster.awaited()
+    const returnedCount = knownBefore - awaited.length
+    const isWitness = awaited.length > 0 && returnedCount < WITNESSES
+    if (isWitness && !this.#config.dropsLostMembers) {
+      this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
+    }
+  }
+
+  /**
+   * The roster does not say when a reconnecting member lost its socket, so we assume that its grace
+   * period begins now. Members that have not returned since a restart have a timer of their own.
+   */
+  #startGracePeriods(nowMs: number): void {
+    for (const { address, attendance, joinPosition } of this.roster.members()) {
+      const isInCurrentLog = joinPosition > 0
+      if (attendance === 'absent' && isInCurrentLog) {
+        this.#gracePeriods.start(address, nowMs + RECONNECT_GRACE_MS)
+      }
+    }
+  }
+
   /** `hello` is the first handshake message of a member that has just joined. */
   #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
     for (const event of events) {
       if (event.kind === 'arrived' || event.kind === 'returned') {
-        this.#highestTerm = Math.max(this.#highestTerm, event.member.connectedAtMs)
+        this.#joins.sawTerm(event.member.connectedAtMs)
       }
 
       this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
@@ -631,7 +575,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #sendMetadata(): void {
-    this.outgoing.push(encode({ kind: 'metadata', address: 0, metadata: this.#metadata }))
+    this.outgoing.push(encode({ kind: 'metadata', address: 0, metadata: this.#joins.metadata }))
   }
 
   #sendUrgently(frame: Frame): void {
@@ -642,7 +586,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
 
     // The dropped message may have contained our metadata or an append.
-    if (this.#joinedMetadata !== this.#metadata) {
+    if (this.#joins.hasNewerMetadata) {
       this.#sendMetadata()
     }
 
@@ -669,10 +613,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     const memberCount = this.roster.present + 1
-    const limit = this.#window.available + extraMessages
+    const limit = this.#sendWindow.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {
-      this.#window.messageSent()
+      this.#sendWindow.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
 
       // The socket pings soon after a send, to notice a dead connection. A reply needs no ping.
@@ -682,7 +626,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       }
     }
 
-    if (this.#window.needsPing) {
+    if (this.#sendWindow.needsPing) {
       this.#ping(socket)
     }
   }

@@ -130,7 +130,7 @@ export class Roster {
   // ---- changes that the edge reports ------------------------------------------------------------
 
   /** Adds or updates a member from an entry that the edge has sent. */
-  see(entry: RosterMember): RosterChange[] {
+  upsert(entry: RosterMember): RosterChange[] {
     const connectionId = toBase64url(entry.session)
     const known = this.of(connectionId)
     if (known === undefined) {
@@ -161,8 +161,10 @@ export class Roster {
   /** Makes the list equal to the edge's, apart from members that we await after a restart. */
   reconcile(entries: readonly RosterMember[]): RosterChange[] {
     const listed = new Set(entries.map(({ session }) => toBase64url(session)))
-    const gone = [...this.#byAddress.values()].filter((member) => !listed.has(member.connectionId))
-    const departures = gone.map((member) => this.#depart(member, 'timeout'))
+    const unlisted = [...this.#byAddress.values()].filter(
+      (member) => !listed.has(member.connectionId),
+    )
+    const departures = unlisted.map((member) => this.#depart(member, 'timeout'))
 
     return [...departures, ...entries.flatMap((entry) => this.#reconcileEntry(entry))]
   }
@@ -178,7 +180,7 @@ export class Roster {
       known.connectedAtMs === entry.connectedAtMs &&
       known.joinPosition === entry.joinPosition
 
-    return isUpToDate ? this.setMetadata(entry.address, entry.metadata) : this.see(entry)
+    return isUpToDate ? this.setMetadata(entry.address, entry.metadata) : this.upsert(entry)
   }
 
   #add(connectionId: string, entry: RosterMember): RosterChange[] {
@@ -262,11 +264,15 @@ export class Roster {
     const member = this.of(connectionId)
     const isSame = member?.access?.user === user && member.access.denied === denied
 
+    let userFields: object
     try {
-      this.access.set(connectionId, { ...JSON.parse(user), denied, user })
+      userFields = JSON.parse(user)
     } catch {
-      return [] // The edge sent invalid JSON.
+      // Only a faulty edge sends invalid JSON. The endpoint keeps the rights that it had.
+      return []
     }
+
+    this.access.set(connectionId, { ...userFields, denied, user })
 
     if (member === undefined) {
       return []

@@ -62,16 +62,16 @@ export class SendQueue {
   /** At most one frame, because only the newest metadata needs to be sent. */
   readonly #metadata = new Queue<Uint8Array>()
   /** Relayed frames and appends. */
-  readonly #relayed = new Queue<Uint8Array>()
+  readonly #reliable = new Queue<Uint8Array>()
   readonly #unreliable = new Queue<Uint8Array>()
   /**
-   * True if the last message had metadata but no relayed frames. Relayed frames then go before
+   * True if the last message had metadata but no reliable frames. Those then go before
    * metadata in the next message, so that they cannot starve.
    */
-  #isRelayedOverdue = false
+  #isReliableOverdue = false
   #bytes = 0
-  /** The memory that the relayed frames count against `WAITING_BYTES_MAX`. */
-  #relayedCost = 0
+  /** The memory that the reliable frames count against `WAITING_BYTES_MAX`. */
+  #reliableCost = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
   /** The state of the two token buckets: when each will be full again (token-bucket.ts). */
@@ -96,7 +96,7 @@ export class SendQueue {
   /** Queues a frame behind the other reliable ones. Metadata replaces the queued metadata. */
   push(frame: Uint8Array): void {
     // Only relayed frames may be dropped, because their links resend them.
-    const isFull = this.#relayedCost > WAITING_BYTES_MAX
+    const isFull = this.#reliableCost > WAITING_BYTES_MAX
     if (isFull && frame[0] === FRAME.relay) {
       return
     }
@@ -105,8 +105,8 @@ export class SendQueue {
       this.#dropOldest(this.#metadata)
       this.#metadata.push(frame)
     } else {
-      this.#relayed.push(frame)
-      this.#relayedCost += memoryCost(frame)
+      this.#reliable.push(frame)
+      this.#reliableCost += memoryCost(frame)
     }
 
     this.#bytes += frame.length
@@ -138,9 +138,9 @@ export class SendQueue {
   clear(): void {
     this.#urgent.clear()
     this.#metadata.clear()
-    this.#relayed.clear()
+    this.#reliable.clear()
     this.#unreliable.clear()
-    this.#relayedCost = 0
+    this.#reliableCost = 0
     this.#bytes = 0
   }
 
@@ -179,8 +179,8 @@ export class SendQueue {
 
   /**
    * Assembles the next message. Frames from a less urgent queue are added only as long as the rate
-   * limit would not delay the message. Metadata goes before relayed frames, but not twice in a row,
-   * so that a moving cursor cannot starve reliable messages.
+   * limit would not delay the message. Metadata goes before reliable frames, but not twice in a
+   * row, so that a moving cursor cannot starve them.
    */
   #planBatch(memberCount: number, nowMs: number): Batch {
     // The first byte of a batch is its type.
@@ -192,9 +192,9 @@ export class SendQueue {
       tokens: TOKEN_COST.message,
     }
 
-    const queues = this.#isRelayedOverdue
-      ? [this.#urgent, this.#relayed, this.#metadata, this.#unreliable]
-      : [this.#urgent, this.#metadata, this.#relayed, this.#unreliable]
+    const queues = this.#isReliableOverdue
+      ? [this.#urgent, this.#reliable, this.#metadata, this.#unreliable]
+      : [this.#urgent, this.#metadata, this.#reliable, this.#unreliable]
 
     for (const queue of queues) {
       const hasMoreUrgentFrames = batch.frames.length > 0
@@ -244,12 +244,12 @@ export class SendQueue {
       const frame = queue.shift() as Uint8Array
       this.#bytes -= frame.length
 
-      if (queue === this.#relayed) {
-        this.#relayedCost -= memoryCost(frame)
+      if (queue === this.#reliable) {
+        this.#reliableCost -= memoryCost(frame)
       }
     }
 
-    this.#isRelayedOverdue = sources.includes(this.#metadata) && !sources.includes(this.#relayed)
+    this.#isReliableOverdue = sources.includes(this.#metadata) && !sources.includes(this.#reliable)
   }
 
   #dropOldest(queue: Queue<Uint8Array>): void {
