@@ -3,10 +3,10 @@
 //
 // Messages travel on *lanes*, and each lane is a small reliable transport of its own. sender.ts
 // splits messages into numbered fragments and retains them until they are acknowledged, and
-// receiver.ts reorders and reassembles them. Because this happens above the paths, the link can
-// switch paths at any time and simply resend what is unacknowledged. path-health.ts decides which
-// path to use. A side that has lost its state starts a new *epoch*, and numbers its fragments from
-// 0 again. README.md has the details.
+// incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
+// link can switch paths at any time and simply resend what is unacknowledged. path-health.ts
+// decides which path to use. A side that has lost its state starts a new *epoch*, and numbers its
+// fragments from 0 again. README.md has the details.
 //
 // The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
 // effects. It accepts or rejects each application message that it is given. That decision is its
@@ -23,7 +23,6 @@
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
-import { LANE, type Rejection } from '../wire/frame-registry.ts'
 import {
   encodeInPieces,
   type FrameOf,
@@ -38,31 +37,14 @@ import type {
   LinkInput,
   LinkOptions,
   ReadPosition,
-  Ticket,
 } from './host-interface.ts'
-import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
+import { IncomingLanes, LANES } from './incoming-lanes.ts'
+import { RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
-import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
 export type { ChannelName, LinkEffect, LinkInput, ReadPosition, Ticket } from './host-interface.ts'
-
-/**
- * The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause
- * is sent immediately.
- */
-const ACK_SPACING_MS = 10
-/**
- * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and
- * sending one costs as much as sending a small message.
- */
-const STREAMS_ACK_SPACING_MS = 40
-/**
- * An acknowledgement is sent immediately once this number of bytes has arrived since the previous
- * one, so that a fast sender does not stall on a full window.
- */
-const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 const CHANNEL_BY_LANE = {
   replies: 'control',
@@ -71,14 +53,6 @@ const CHANNEL_BY_LANE = {
   service: 'control',
 } as const
 
-const LANES = Object.keys(LANE) as readonly Lane[]
-
-/** What we have received in the peer's current epoch. */
-interface ReceivingEpoch {
-  readonly epoch: number
-  readonly lanes: Partial<Record<Lane, ReceivingLane | undefined>>
-}
-
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /**
    * An extra limit on each lane's unacknowledged bytes, which applies in addition to the receiver's
@@ -86,7 +60,6 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    */
   windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
-  readonly #needsVerdicts: boolean
   /**
    * True if the current input has delivered a message to the host. The host usually accepts or
    * rejects the message immediately, so the acknowledgement waits for that verdict.
@@ -96,43 +69,24 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** Lanes are created on first use, because most links in a large room never send anything. */
   readonly #sending: Partial<Record<Lane, SendingLane>> = {}
   readonly #settings: PrioritySettings | undefined
-  #receiving: ReceivingEpoch | undefined
-  readonly #unread = perLane((): UnreadBytes => ({ bytes: 0 }))
+  readonly #incoming: IncomingLanes
   /** Undefined until there is a direct path. */
   #direct: PathHealth | undefined
   #isRelayUp = false
   #relayRoundTripMs: number | undefined
   /** The path that messages take now. Undefined while neither is up. */
   #path: PathName | undefined
-  /** The lanes with a pending acknowledgement, each with the path on which to send it. */
-  readonly #pendingAcks = new Map<Lane, PathName>()
-  readonly #acknowledgedAtMs = perLane(() => 0)
-  /** The window that we last advertised to the peer for each lane. */
-  readonly #advertisedWindow = perLane(() => LINK_WINDOW_BYTES)
   #effects: LinkEffect[] = []
 
   /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
-  constructor(epoch: number, { needsVerdicts = false, resumeAt, settings }: LinkOptions = {}) {
-    this.#settings = settings
+  constructor(epoch: number, options: LinkOptions = {}) {
+    this.#settings = options.settings
     this.#epoch = epoch
-    this.#needsVerdicts = needsVerdicts
-
-    if (resumeAt !== undefined) {
-      const lanes = perLane((lane) => {
-        const position = resumeAt.lanes[lane]
-        return position && this.#createReceivingLane(lane, position)
-      })
-      this.#receiving = { epoch: resumeAt.epoch, lanes }
-    }
+    this.#incoming = new IncomingLanes(options, (frame, path) => this.#transmitAck(frame, path))
   }
 
   get readPosition(): ReadPosition | undefined {
-    if (this.#receiving === undefined) {
-      return undefined
-    }
-
-    const { epoch, lanes } = this.#receiving
-    return { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
+    return this.#incoming.readPosition
   }
 
   /**
@@ -140,7 +94,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * include that message, although the host may still accept it.
    */
   get awaitsVerdict(): boolean {
-    return LANES.some((lane) => this.#receiving?.lanes[lane]?.awaitsVerdict)
+    return this.#incoming.awaitsVerdict
   }
 
   /** True while the peer responds on the direct path, even if messages currently take the relay. */
@@ -183,10 +137,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     for (const lane of LANES) {
       times.push(this.#sending[lane]?.nextDeadlineMs())
       times.push(this.#sending[lane]?.resendAtMs)
-
-      if (this.#pendingAcks.has(lane)) {
-        times.push(this.#acknowledgedAtMs[lane] + ackSpacingMs(lane))
-      }
+      times.push(this.#incoming.ackDueAtMs(lane))
     }
 
     const due = times.filter((time) => time !== undefined)
@@ -226,10 +177,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#pathDown(input.path)
 
       case 'verdict':
-        return this.#applyVerdict(input.ticket, input.rejection)
+        return this.#incoming.applyVerdict(input.ticket, input.rejection, this.#path)
 
       case 'consumed':
-        return this.#reopenWindow(input.lane, input.bytes)
+        return this.#incoming.consumed(input.lane, input.bytes, this.#path)
 
       case 'abandon':
         return this.#abandon()
@@ -241,12 +192,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Runs after every input to choose the path, expire messages, and send whatever is due. */
   #advance(nowMs: number): void {
-    const hasGoneSilent = this.#direct?.check(nowMs)
+    const hasGoneSilent = this.#direct?.advance(nowMs)
     if (hasGoneSilent) {
       this.#emit({ kind: 'directSilent' })
     }
 
-    for (const { path, token } of this.#direct?.pingsDue(this.#isRelayUp, nowMs) ?? []) {
+    for (const { path, token } of this.#direct?.takeDuePings(this.#isRelayUp, nowMs) ?? []) {
       this.#transmit(path, 'control', { kind: 'linkPing', token })
     }
 
@@ -263,7 +214,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       }
 
       if (!this.#expectsVerdict) {
-        this.#sendAckIfDue(lane, nowMs)
+        this.#incoming.sendAckIfDue(lane, nowMs)
       }
     }
   }
@@ -345,7 +296,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
     }
 
-    const { data, report } = this.#direct?.unpack(frame.data) ?? {}
+    const { data, report } = this.#direct?.datagrams.unpack(frame.data) ?? {}
     if (report !== undefined) {
       this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
     }
@@ -356,30 +307,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #receiveData(frame: LinkDataFrame, path: PathName): void {
-    // `base` is the sender's oldest unacknowledged fragment, so it cannot be after this one.
-    if (frame.base > frame.seq) {
-      return this.#emit({ kind: 'drop', reason: 'malformed' })
-    }
-
-    const receiving = this.#stateForEpoch(frame.epoch)
-    if (receiving === undefined) {
-      return this.#emit({ kind: 'drop', reason: 'stale' })
-    }
-
-    // On a lane's first frame, we start at the sender's `base`. Everything before that has been
-    // acknowledged, perhaps by an earlier link, or abandoned.
-    const lane =
-      receiving.lanes[frame.lane] ??
-      this.#createReceivingLane(frame.lane, { next: frame.base, rejected: [] })
-    receiving.lanes[frame.lane] = lane
-
-    const { messages, drop } = lane.take(frame)
+    const { messages, drop } = this.#incoming.receive(frame, path)
     if (drop !== undefined) {
       this.#emit({ kind: 'drop', reason: drop })
     }
 
-    this.#scheduleAck(frame.lane, path)
-    this.#expectsVerdict = this.#hasVerdicts(frame.lane) && messages.length > 0
+    this.#expectsVerdict = this.#incoming.hasVerdicts(frame.lane) && messages.length > 0
 
     for (const { data, seq } of messages) {
       this.#emit({
@@ -392,31 +325,20 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  #createReceivingLane(lane: Lane, position: Acknowledgement): ReceivingLane {
-    return new ReceivingLane(position, this.#unread[lane], {
-      needsVerdicts: this.#hasVerdicts(lane),
-    })
-  }
-
-  #hasVerdicts(lane: Lane): boolean {
-    return this.#needsVerdicts && (lane === 'control' || lane === 'replies')
-  }
-
   /**
-   * Returns our receiving state for a frame's epoch, or undefined if that epoch is an old one. A
-   * higher epoch means that the peer has restarted the link, so we start with empty lanes.
+   * Sends an acknowledgement on the path that the data took, unless that has closed in the
+   * meantime. Returns false if no path is up.
    */
-  #stateForEpoch(epoch: number): ReceivingEpoch | undefined {
-    if (this.#receiving !== undefined && epoch < this.#receiving.epoch) {
-      return undefined
+  #transmitAck(frame: FrameOf<'linkAck'>, dataPath: PathName): boolean {
+    const isPathUp = dataPath === 'webrtc' ? this.#direct?.isUp : this.#isRelayUp
+    const path = isPathUp ? dataPath : this.#path
+    if (path === undefined) {
+      return false
     }
 
-    if (this.#receiving?.epoch !== epoch) {
-      this.#receiving = { epoch, lanes: {} }
-      this.#pendingAcks.clear() // These acknowledgements were for the old epoch.
-    }
-
-    return this.#receiving
+    // On the `bulk` channel, it would wait behind our own stream data.
+    this.#transmit(path, 'control', frame)
+    return true
   }
 
   /** Settles the messages that an acknowledgement covers, and measures the round trip. */
@@ -443,7 +365,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
     for (const { message, seq, via } of settled) {
       // A message that has timed out or was cancelled is not reported again.
-      if (message.expired) {
+      if (message.isGivenUp) {
         continue
       }
 
@@ -469,88 +391,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  // ---- acknowledging ----------------------------------------------------------------------------
-  //
-  // Data, a verdict or a reopened window marks its lane as needing an acknowledgement. One
-  // acknowledgement covers everything so far, so they are spaced out rather than sent for each
-  // fragment.
-
-  #applyVerdict({ epoch, lane, seq }: Ticket, rejection: Rejection | undefined): void {
-    if (epoch !== this.#receiving?.epoch) {
-      return
-    }
-
-    this.#receiving.lanes[lane]?.decide(seq, rejection)
-    this.#scheduleAck(lane, this.#pendingAcks.get(lane) ?? this.#path)
-  }
-
-  /** Frees part of the receive window. */
-  #reopenWindow(lane: Lane, bytes: number): void {
-    const unread = this.#unread[lane]
-    unread.bytes = Math.max(0, unread.bytes - bytes - LINK_OVERHEAD_BYTES)
-
-    // The peer normally learns the new window when we acknowledge its next data. If the window that
-    // we last advertised was small, the peer may be blocked and send no more data, so we send an
-    // acknowledgement just to update the window.
-    if (this.#advertisedWindow[lane] < LINK_WINDOW_BYTES / 2) {
-      this.#scheduleAck(lane, this.#path)
-    }
-  }
-
-  #scheduleAck(lane: Lane, path: PathName | undefined): void {
-    if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) {
-      this.#pendingAcks.set(lane, path)
-    }
-  }
-
-  #sendAckIfDue(lane: Lane, nowMs: number): void {
-    const path = this.#pendingAcks.get(lane)
-    const receiving = this.#receiving
-    const state = receiving?.lanes[lane]
-    if (path === undefined || receiving === undefined || state === undefined) {
-      return
-    }
-
-    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ackSpacingMs(lane)
-    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) {
-      return
-    }
-
-    state.unacknowledgedBytes = 0
-    this.#pendingAcks.delete(lane)
-    this.#acknowledgedAtMs[lane] = nowMs
-
-    // We answer on the path that the data took, unless that has closed in the meantime.
-    const isPathUp = path === 'webrtc' ? this.#direct?.up : this.#isRelayUp
-    const to = isPathUp ? path : this.#path
-    if (to === undefined) {
-      return
-    }
-
-    const { acknowledgement, windowBytes } = state
-    this.#advertisedWindow[lane] = windowBytes
-
-    // Acknowledgements always use the `control` channel, because on the `bulk` channel they would
-    // wait behind our own stream data.
-    this.#transmit(to, 'control', {
-      kind: 'linkAck',
-      epoch: receiving.epoch,
-      lane,
-      ...acknowledgement,
-      windowBytes,
-    })
-  }
-
   // ---- sending ----------------------------------------------------------------------------------
 
   #sendingLane(lane: Lane): SendingLane {
-    this.#sending[lane] ??= new SendingLane(lane, this.#settings)
+    this.#sending[lane] ??= new SendingLane(lane, this.#epoch, this.#settings)
     return this.#sending[lane]
   }
 
   #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
     const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
-    const message = { token, data, deadlineMs, gate, priority, sentBytes: 0, expired: false }
+    const message = { token, data, deadlineMs, gate, priority, sentBytes: 0, isGivenUp: false }
     this.#sendingLane(lane).push(message)
   }
 
@@ -569,7 +419,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     const direct = path === 'webrtc' ? this.#direct : undefined
-    const datagrams = direct?.pack(data, nowMs) ?? [data]
+    const datagrams = direct?.datagrams.pack(data, nowMs) ?? [data]
 
     for (const datagram of datagrams) {
       const frame: LinkFrame = { kind: 'linkDatagram', data: datagram }
@@ -580,7 +430,6 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Resends what may have been lost, and then sends as many new fragments as the window allows. */
   #sendFragments(sending: SendingLane, nowMs: number): void {
-    const epoch = this.#epoch
     const { windowBytesMax } = this
 
     // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
@@ -588,7 +437,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
     const path = staysDirect ? 'webrtc' : this.#path
 
-    const framesForNewPath = sending.moveTo(epoch, path, windowBytesMax, nowMs)
+    const framesForNewPath = sending.moveTo(path, windowBytesMax, nowMs)
     if (path === undefined) {
       return
     }
@@ -598,7 +447,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
-    for (const frame of sending.resend(epoch, path, roundTripMs, windowBytesMax, nowMs)) {
+    for (const frame of sending.resend(path, roundTripMs, windowBytesMax, nowMs)) {
       this.#transmitData(path, frame, nowMs)
     }
 
@@ -606,11 +455,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#emit({ kind: 'unanswered' })
     }
 
-    let frame = sending.next(epoch, path, windowBytesMax, nowMs)
+    let frame = sending.nextFragment(path, windowBytesMax, nowMs)
     while (frame !== undefined) {
       this.#transmitData(path, frame, nowMs)
       this.#sendRedundantCopies(sending, path)
-      frame = sending.next(epoch, path, windowBytesMax, nowMs)
+      frame = sending.nextFragment(path, windowBytesMax, nowMs)
     }
   }
 
@@ -625,7 +474,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     const otherPath = usedPath === 'relay' ? 'webrtc' : 'relay'
-    for (const frame of this.#direct.redundantCopies(sending, this.#epoch)) {
+    for (const frame of this.#direct.redundantCopies(sending)) {
       this.#transmit(otherPath, CHANNEL_BY_LANE[frame.lane], frame)
     }
   }
@@ -642,12 +491,4 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #emit(effect: LinkEffect): void {
     this.#effects.push(effect)
   }
-}
-
-function ackSpacingMs(lane: Lane): number {
-  return lane === 'streams' ? STREAMS_ACK_SPACING_MS : ACK_SPACING_MS
-}
-
-function perLane<Value>(make: (lane: Lane) => Value): Record<Lane, Value> {
-  return Object.fromEntries(LANES.map((lane) => [lane, make(lane)])) as Record<Lane, Value>
 }

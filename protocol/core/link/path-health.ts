@@ -4,24 +4,23 @@
 //
 // The link (machine.ts) reports what it sends and receives, and asks this class which path to use
 // and when to ping. A path that stops responding goes from `alive` to `silent`. When frames arrive
-// again, it is on probation (`proving`) for a while before it counts as `alive` again.
+// again, it is on `probation` for a while before it counts as `alive` again.
 //
-// This code is downloaded only when a link first gets a direct path. It also decides what is sent
-// redundantly, because that needs a direct path too.
+// This code is downloaded only when a link first gets a direct path. The link therefore also
+// reaches redundancy.ts through this class, because that needs a direct path too.
 
 import { backoffMs } from '../base/backoff.ts'
-import { encode } from '../base/basic-codecs.ts'
 import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame, LinkDataFrame } from '../wire/frames.ts'
-import { DATAGRAM, type Repeater, type UnpackedDatagram, unpackDatagram } from './datagrams.ts'
 import {
   FRAGMENT_BYTES_MAX,
   type LinkSettings,
   PATH_SILENCE_MIN_MS,
   PATH_SILENCE_MS,
 } from './limits.ts'
+import { DatagramPacker, duplicateInFlight, isWorthDuplicating } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
 import type { SendingLane } from './sender.ts'
 
@@ -68,7 +67,7 @@ type State =
    */
   | { readonly kind: 'silent' }
   /** The path has recovered from a silence, and is on probation until `untilMs`. */
-  | { readonly kind: 'proving'; readonly untilMs: number }
+  | { readonly kind: 'probation'; readonly untilMs: number }
   | { readonly kind: 'alive'; readonly sinceMs: number }
 
 interface Ping {
@@ -79,11 +78,13 @@ interface Ping {
 interface IdleOptions {
   /** True on exactly one side of the link. */
   readonly polite?: boolean
-  /** The path is never idle while this returns true. */
+  /** The path is never idle while this returns true, however little it carries. */
   readonly isHeld?: () => boolean
 }
 
 export class PathHealth {
+  /** Wraps and unwraps the datagrams on this path. */
+  readonly datagrams: DatagramPacker
   #state: State = { kind: 'down' }
   #receivedAtMs = 0
   #pingedAtMs = 0
@@ -96,10 +97,10 @@ export class PathHealth {
   #idleEndedAtMs = 0
   /** The token of the last ping. */
   #pingToken = 0
-  /** When we sent the oldest data or ping that is still unanswered. */
-  #awaitingSinceMs: number | undefined
+  /** When we sent the oldest unanswered data or ping. The wait for a response counts from then. */
+  #timeoutStartMs: number | undefined
   /**
-   * Like `#awaitingSinceMs`, but it stays set when the path goes silent, until a response arrives.
+   * Like `#timeoutStartMs`, but it stays set when the path goes silent, until a response arrives.
    */
   #unansweredSinceMs: number | undefined
   /**
@@ -114,17 +115,14 @@ export class PathHealth {
   #hasAnswered = false
   #roundTripMs: number | undefined
   #jitterMs = 0
-  /** The token of the last ping, until it is answered. */
-  #pendingPing: number | undefined
+  /** True until our last ping is answered. */
+  #isPingPending = false
   /** The moving average of the fraction of pings that were lost. */
   #loss = 0
   /** True once a message has taken both paths. */
   #hasUsedBothPaths = false
   /** True if the next ping should be sent at once. */
   #isPingDue = false
-  #datagramsSent = 0
-  /** Sends extra copies of datagrams, if the application has enabled that. */
-  #repeater: Repeater | undefined
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
   readonly #idleOptions: IdleOptions
@@ -137,16 +135,17 @@ export class PathHealth {
   ) {
     this.#idleOptions = idleOptions
     this.#settings = settings
+    this.datagrams = new DatagramPacker(settings)
     this.#choice = new PathChoice(prices)
   }
 
-  get up(): boolean {
+  get isUp(): boolean {
     return this.#state.kind !== 'down'
   }
 
   /** True while the peer answers on this path. */
   get isAlive(): boolean {
-    return this.#state.kind === 'alive' || this.#state.kind === 'proving'
+    return this.#state.kind === 'alive' || this.#state.kind === 'probation'
   }
 
   /**
@@ -154,7 +153,7 @@ export class PathHealth {
    * expected on an idle path, so that time does not count.
    */
   silentSinceMs(nowMs: number): number | undefined {
-    if (!this.up) {
+    if (!this.isUp) {
       return undefined
     }
 
@@ -178,7 +177,7 @@ export class PathHealth {
     }
 
     // A silent or recovering direct path is used only if there is no relay.
-    return relay ?? (this.up ? 'webrtc' : undefined)
+    return relay ?? (this.isUp ? 'webrtc' : undefined)
   }
 
   /**
@@ -214,18 +213,17 @@ export class PathHealth {
    */
   opened(nowMs: number): void {
     this.#choice.opened()
+    this.datagrams.pathOpened()
 
-    // The peer may have a new link, which numbers its datagrams from the start.
-    this.#repeater = undefined
     this.#state = { kind: 'alive', sinceMs: nowMs }
     this.markActive(nowMs)
     this.#isPingDue = true
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
-    this.#awaitingSinceMs = undefined
+    this.#timeoutStartMs = undefined
     this.#hasAnswered = false
     this.#recentSilences = 0
-    this.#pendingPing = undefined
+    this.#isPingPending = false
     this.#loss = 0
   }
 
@@ -234,7 +232,7 @@ export class PathHealth {
     this.#roundTripMs = undefined
     this.#hasAnswered = false
     this.#unansweredSinceMs = undefined
-    this.#awaitingSinceMs = undefined
+    this.#timeoutStartMs = undefined
   }
 
   /**
@@ -261,7 +259,7 @@ export class PathHealth {
     // A path that has worked and then failed is put on probation. A new one is trusted at once.
     if (this.#hasAnswered) {
       const probationMs = backoffMs(this.#recentSilences - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
-      this.#state = { kind: 'proving', untilMs: nowMs + probationMs }
+      this.#state = { kind: 'probation', untilMs: nowMs + probationMs }
     } else {
       this.#state = { kind: 'alive', sinceMs: nowMs }
       this.#hasAnswered = true
@@ -281,7 +279,7 @@ export class PathHealth {
     if (path === 'relay') {
       this.#choice.sentOnRelay(nowMs)
     } else {
-      this.#awaitingSinceMs ??= nowMs
+      this.#timeoutStartMs ??= nowMs
     }
   }
 
@@ -302,15 +300,15 @@ export class PathHealth {
   answered(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
     if (path === 'webrtc') {
       const expectsMore = hasMoreInFlight && this.#choice.path === 'webrtc'
-      this.#awaitingSinceMs = expectsMore ? nowMs : undefined
+      this.#timeoutStartMs = expectsMore ? nowMs : undefined
       return
     }
 
     // When a message is sent over both paths, the peer may acknowledge it only on the relay. We
     // would then wait in vain for a response on the direct path, and declare that path silent. So
     // we ping it, and the pong ends the wait.
-    if (this.#hasUsedBothPaths && this.#pendingPing === undefined) {
-      this.#isPingDue = this.#awaitingSinceMs !== undefined
+    if (this.#hasUsedBothPaths && !this.#isPingPending) {
+      this.#isPingDue = this.#timeoutStartMs !== undefined
     }
 
     this.#choice.answeredOnRelay(nowMs, hasMoreInFlight)
@@ -334,36 +332,36 @@ export class PathHealth {
     if (!answersOwnPing) {
       const roundTripMs = this.#choice.ponged(path, token, nowMs)
       if (path === 'webrtc' && roundTripMs !== undefined) {
-        this.#awaitingSinceMs = undefined
+        this.#timeoutStartMs = undefined
       }
 
       return roundTripMs
     }
 
-    this.#awaitingSinceMs = undefined
+    this.#timeoutStartMs = undefined
 
-    if (this.#pendingPing === token) {
+    if (this.#isPingPending) {
       this.#loss -= this.#loss / LOSS_PINGS
     }
 
-    this.#pendingPing = undefined
+    this.#isPingPending = false
     return nowMs - this.#pingedAtMs
   }
 
   // ---- timers -----------------------------------------------------------------------------------
 
-  /** Returns true if the path has just become silent. */
-  check(nowMs: number): boolean {
+  /** Applies the timeouts that have passed. Returns true if the path has just become silent. */
+  advance(nowMs: number): boolean {
     const state = this.#state
-    if (state.kind === 'proving' && nowMs >= state.untilMs) {
+    if (state.kind === 'probation' && nowMs >= state.untilMs) {
       this.#state = { kind: 'alive', sinceMs: nowMs }
     }
 
-    // `keepsStreams` needs to know how long we have gone without a response. `#awaitingSinceMs` is
+    // `keepsStreams` needs to know how long we have gone without a response. `#timeoutStartMs` is
     // cleared when the path goes silent, so we copy it into a field that only a response clears.
-    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#awaitingSinceMs
+    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#timeoutStartMs
 
-    const wasWorking = state.kind === 'alive' || state.kind === 'proving'
+    const wasWorking = state.kind === 'alive' || state.kind === 'probation'
     if (!wasWorking || nowMs < this.#silentAtMs()) {
       return false
     }
@@ -371,15 +369,15 @@ export class PathHealth {
     const wasSteady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
     this.#recentSilences = wasSteady ? 1 : this.#recentSilences + 1
     this.#state = { kind: 'silent' }
-    this.#awaitingSinceMs = undefined
+    this.#timeoutStartMs = undefined
 
     // We return false if the path was still on probation, because its earlier silence has already
     // been reported.
     return state.kind === 'alive'
   }
 
-  /** Returns the pings to send now. */
-  pingsDue(isRelayUp: boolean, nowMs: number): readonly Ping[] {
+  /** Returns the pings to send now, and records them as sent. */
+  takeDuePings(isRelayUp: boolean, nowMs: number): readonly Ping[] {
     this.#updateIdle(isRelayUp, nowMs)
 
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
@@ -389,7 +387,7 @@ export class PathHealth {
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       // `PathChoice` wants to compare the paths, so the same ping goes over both.
-      this.#awaitingSinceMs ??= nowMs
+      this.#timeoutStartMs ??= nowMs
       return PATHS.map((path) => ({ path, token }))
     }
 
@@ -397,22 +395,26 @@ export class PathHealth {
       return []
     }
 
+    return [this.#startLivenessPing(nowMs)]
+  }
+
+  #startLivenessPing(nowMs: number): Ping {
     this.#pingedAtMs = nowMs
     this.#isPingDue = false
 
     // The previous ping counts as lost if it is still unanswered.
-    if (this.#pendingPing !== undefined) {
+    if (this.#isPingPending) {
       this.#loss += (1 - this.#loss) / LOSS_PINGS
     }
 
     this.#pingToken = (this.#pingToken + 1) >>> 0
-    this.#pendingPing = this.#pingToken
+    this.#isPingPending = true
 
     if (this.#state.kind !== 'silent') {
-      this.#awaitingSinceMs ??= nowMs
+      this.#timeoutStartMs ??= nowMs
     }
 
-    return [{ path: 'webrtc', token: this.#pingToken }]
+    return { path: 'webrtc', token: this.#pingToken }
   }
 
   /**
@@ -440,7 +442,7 @@ export class PathHealth {
     }
 
     const times = [this.#nextPingMs(), this.#silentAtMs(), this.#choice.wakeAtMs]
-    if (state.kind === 'proving') {
+    if (state.kind === 'probation') {
       times.push(state.untilMs)
     }
 
@@ -452,13 +454,13 @@ export class PathHealth {
    * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
    */
   #silentAtMs(): number {
-    if (this.#awaitingSinceMs === undefined || this.#state.kind === 'silent') {
+    if (this.#timeoutStartMs === undefined || this.#state.kind === 'silent') {
       return Number.POSITIVE_INFINITY
     }
 
     const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
-    const silentMs = Math.max(this.#awaitingSinceMs, this.#receivedAtMs) + timeoutMs
-    return Math.min(silentMs, this.#awaitingSinceMs + ONE_WAY_SILENCE_MS)
+    const silentMs = Math.max(this.#timeoutStartMs, this.#receivedAtMs) + timeoutMs
+    return Math.min(silentMs, this.#timeoutStartMs + ONE_WAY_SILENCE_MS)
   }
 
   /** A path in doubt is pinged often. A healthy one is pinged only when nothing arrives on it. */
@@ -468,7 +470,7 @@ export class PathHealth {
       return this.#pingedAtMs
     }
 
-    if (kind === 'silent' || kind === 'proving') {
+    if (kind === 'silent' || kind === 'probation') {
       return this.#pingedAtMs + PATH_SILENCE_MIN_MS
     }
 
@@ -480,70 +482,15 @@ export class PathHealth {
   }
 
   // ---- redundancy -------------------------------------------------------------------------------
-  //
-  // There are two kinds: datagrams can be repeated on the direct path, and critical messages can be
-  // sent over both paths.
 
-  /** Returns what to send on the direct path for one datagram. */
-  pack(data: Uint8Array, nowMs: number): Uint8Array[] {
-    const number = ++this.#datagramsSent
-    const copies = this.#currentRepeater()?.copiesWith(number, data, nowMs) ?? []
-    return [...copies, encode(DATAGRAM, { kind: 'original', number, data })]
-  }
-
-  unpack(bytes: Uint8Array): UnpackedDatagram {
-    return unpackDatagram(bytes, this.#currentRepeater())
-  }
-
-  /**
-   * Returns the repeater, creating or dropping it first if the application has changed the setting
-   * while the path is open.
-   */
-  #currentRepeater(): Repeater | undefined {
-    const createRepeater = this.#settings.repeater
-    if (createRepeater === undefined) {
-      this.#repeater = undefined
-    } else {
-      this.#repeater ??= createRepeater()
-    }
-
-    return this.#repeater
-  }
-
-  /**
-   * Returns the frames to send on the other path, after a fragment has been sent. A critical
-   * message of the application is copied together with the unacknowledged fragments before it,
-   * because the receiver could not deliver it without them. Nothing is copied if that would take
-   * more than one full fragment.
-   */
-  redundantCopies(sending: SendingLane, epoch: number): LinkDataFrame[] {
-    const { inFlight, lane, bytesInFlight } = sending
-    const message = inFlight.at(inFlight.length - 1)?.message
-    const isApplicationLane = lane === 'control'
-    if (!isApplicationLane || message?.priority !== 'critical' || !this.up) {
-      return []
-    }
-
-    const unsentBytes = message.data.length - message.sentBytes
-    if (bytesInFlight + unsentBytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') {
+  /** Returns the frames to send on the other path too, after the lane has sent a fragment. */
+  redundantCopies(sending: SendingLane): LinkDataFrame[] {
+    const isEnabled = this.isUp && this.#settings.redundancy !== 'off'
+    if (!isEnabled || !isWorthDuplicating(sending)) {
       return []
     }
 
     this.#hasUsedBothPaths = true
-
-    // Collect fragments from the newest backwards, and stop at one that has already been sent
-    // twice. We pass `retransmit` the original path and time, so that it only marks each one as
-    // resent.
-    const copies: LinkDataFrame[] = []
-    for (let index = inFlight.length - 1; index >= 0; index--) {
-      const fragment = inFlight.at(index)
-      if (fragment === undefined || fragment.wasResent) {
-        break
-      }
-
-      copies.push(sending.retransmit(fragment, epoch, fragment.via, fragment.sentAtMs))
-    }
-
-    return copies.reverse()
+    return duplicateInFlight(sending)
   }
 }

@@ -71,6 +71,7 @@ export class ReceivingLane {
   #earlyBytes = 0
   /** The fragments of the message that is being reassembled. */
   #pieces: Uint8Array[] = []
+  /** The size of the last message that began on this lane, so far. 0 before the first one. */
   #piecesBytes = 0
 
   readonly #needsVerdicts: boolean
@@ -172,7 +173,10 @@ export class ReceivingLane {
     let wasTooLarge = false
 
     for (let next = this.#takeNextInOrder(); next !== undefined; next = this.#takeNextInOrder()) {
-      if (this.#append(next, messages) === 'too-large') {
+      const outcome = this.#append(next)
+      if (outcome === 'complete') {
+        messages.push(this.#takeMessage(next))
+      } else if (outcome === 'too-large') {
         wasTooLarge = true
       }
     }
@@ -226,15 +230,15 @@ export class ReceivingLane {
     return frame
   }
 
-  /** Appends a fragment to the current message, and adds that to `messages` if it is complete. */
-  #append(frame: LinkDataFrame, messages: ReceivedMessage[]): 'ok' | 'too-large' {
+  /** Appends a fragment to the current message, and returns what has become of that message. */
+  #append(frame: LinkDataFrame): 'incomplete' | 'complete' | 'too-large' | 'skipped' {
     if (frame.first) {
       this.#pieces = []
       this.#piecesBytes = 0
     } else if (this.#pieces.length === 0) {
       // This continues a message that was too large, or whose start we never saw.
       this.#discard(frame)
-      return 'ok'
+      return 'skipped'
     }
 
     this.#pieces.push(frame.fragment)
@@ -245,19 +249,20 @@ export class ReceivingLane {
       return 'too-large'
     }
 
-    if (frame.last) {
-      const data = this.#pieces.length === 1 ? frame.fragment : concat(this.#pieces)
-      messages.push({ data, seq: frame.seq })
+    return frame.last ? 'complete' : 'incomplete'
+  }
 
-      if (this.#needsVerdicts) {
-        this.#undecided.add(frame.seq)
-      }
+  /** Returns the message that ends with this fragment, and counts it as unread. */
+  #takeMessage({ fragment, seq }: LinkDataFrame): ReceivedMessage {
+    const data = this.#pieces.length === 1 ? fragment : concat(this.#pieces)
+    this.#pieces = []
+    this.#unread.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
 
-      this.#unread.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
-      this.#pieces = []
+    if (this.#needsVerdicts) {
+      this.#undecided.add(seq)
     }
 
-    return 'ok'
+    return { data, seq }
   }
 
   /** Drops the current message, and rejects it once its last fragment has arrived. */

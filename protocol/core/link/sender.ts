@@ -6,7 +6,7 @@
 // notices that we have restarted.
 //
 // After every input, the link (machine.ts) calls `moveTo` with the current path, then `resend` for
-// retransmissions, and then `next` for new fragments. Each takes `bytesMax`, a limit on
+// retransmissions, and then `nextFragment` for new data. Each takes `bytesMax`, a limit on
 // unacknowledged bytes that applies in addition to the receiver's window.
 
 import type { DropReason } from '../base/drops.ts'
@@ -52,16 +52,18 @@ export interface OutgoingMessage {
   readonly gate?: Gate | undefined
   /** How many bytes of the message have been put into fragments so far. */
   sentBytes: number
-  /** True if the message has timed out. A partly sent message is still sent in full. */
-  expired: boolean
+  /** True after a timeout or a cancellation. A partly sent message is still sent in full. */
+  isGivenUp: boolean
 }
 
 interface Fragment {
   readonly seq: number
-  readonly first: boolean
   readonly bytes: Uint8Array
   readonly message: OutgoingMessage
+  /** Whether the fragment begins its message, and whether it ends it. */
+  readonly first: boolean
   readonly last: boolean
+  /** When and on which path it was last sent. */
   sentAtMs: number
   via: PathName
   /**
@@ -103,11 +105,12 @@ export interface AckResult {
 
 export class SendingLane {
   readonly lane: Lane
+  readonly #epoch: number
   readonly #waiting: PriorityQueue<OutgoingMessage>
   /** The fragments that have been sent and not acknowledged, oldest first. */
   readonly inFlight = new Queue<Fragment>()
   /** The path on which we send. */
-  #via: PathName | undefined
+  #path: PathName | undefined
   #bytesInFlight = 0
   #nextSeq = 0
   /** The window that the receiver has advertised. */
@@ -124,9 +127,10 @@ export class SendingLane {
    */
   #earliestDeadlineMs = Number.POSITIVE_INFINITY
 
-  constructor(lane: Lane, settings?: PrioritySettings) {
+  constructor(lane: Lane, epoch: number, settings?: PrioritySettings) {
     this.#waiting = new PriorityQueue(settings)
     this.lane = lane
+    this.#epoch = epoch
   }
 
   /** The sequence number of the oldest unacknowledged fragment. */
@@ -175,7 +179,7 @@ export class SendingLane {
    * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is
    * always allowed, as a probe for whether the window has reopened.
    */
-  next(epoch: number, via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
+  nextFragment(via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
     const message = this.#waiting.first()
     if (message === undefined) {
       return undefined
@@ -207,7 +211,7 @@ export class SendingLane {
     this.#bytesInFlight += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
 
-    return this.#toFrame(fragment, epoch)
+    return this.#toFrame(fragment)
   }
 
   /** Handles an acknowledgement of all fragments before `next`. */
@@ -267,13 +271,7 @@ export class SendingLane {
   // them are resent.
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
-  resend(
-    epoch: number,
-    via: PathName,
-    roundTripMs: number,
-    bytesMax: number,
-    nowMs: number,
-  ): LinkDataFrame[] {
+  resend(via: PathName, roundTripMs: number, bytesMax: number, nowMs: number): LinkDataFrame[] {
     if (this.#resendAtMs !== undefined && nowMs >= this.#resendAtMs) {
       this.#startRecovery(roundTripMs, nowMs)
     }
@@ -294,7 +292,7 @@ export class SendingLane {
       }
 
       bytes += fragment.bytes.length
-      frames.push(this.retransmit(fragment, epoch, via, nowMs))
+      frames.push(this.#retransmit(fragment, via, nowMs))
     }
 
     recovery.isDue = false
@@ -326,17 +324,12 @@ export class SendingLane {
    * Switches to a path. If the path has changed, returns all unacknowledged fragments for
    * resending, unless they exceed `bytesMax`.
    */
-  moveTo(
-    epoch: number,
-    via: PathName | undefined,
-    bytesMax: number,
-    nowMs: number,
-  ): LinkDataFrame[] {
-    if (via !== undefined && via === this.#via) {
+  moveTo(via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
+    if (via !== undefined && via === this.#path) {
       return []
     }
 
-    this.#via = via
+    this.#path = via
     this.#stalledMs = 0
     this.#recovery = undefined
     this.#resendAtMs = undefined
@@ -349,7 +342,7 @@ export class SendingLane {
     this.#resendAtMs = nowMs + this.#timeoutMs
 
     if (this.#bytesInFlight <= bytesMax) {
-      return [...this.inFlight].map((fragment) => this.retransmit(fragment, epoch, via, nowMs))
+      return [...this.inFlight].map((fragment) => this.#retransmit(fragment, via, nowMs))
     }
 
     this.#resendAtMs = nowMs // Loss recovery resends them in batches instead, starting now.
@@ -362,7 +355,7 @@ export class SendingLane {
    * lost, and resending it would only make that queue longer.
    */
   get #timeoutMs(): number {
-    return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
+    return this.lane === 'streams' && this.#path === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
   }
 
   /**
@@ -385,19 +378,23 @@ export class SendingLane {
     }
   }
 
-  /** Marks a fragment as resent, and returns its frame. */
-  retransmit(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
-    fragment.wasResent = true
+  #retransmit(fragment: Fragment, via: PathName, nowMs: number): LinkDataFrame {
     fragment.via = via
     fragment.sentAtMs = nowMs
 
-    return this.#toFrame(fragment, epoch)
+    return this.duplicate(fragment)
   }
 
-  #toFrame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
+  /** Returns another frame for a fragment that is in flight, and marks it as resent. */
+  duplicate(fragment: Fragment): LinkDataFrame {
+    fragment.wasResent = true
+    return this.#toFrame(fragment)
+  }
+
+  #toFrame({ seq, first, last, bytes }: Fragment): LinkDataFrame {
     return {
       kind: 'linkData',
-      epoch,
+      epoch: this.#epoch,
       lane: this.lane,
       first,
       last,
@@ -440,8 +437,8 @@ export class SendingLane {
     this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
 
     for (const message of this.#unsettledMessages()) {
-      message.expired = message.deadlineMs <= nowMs
-      if (message.expired) {
+      message.isGivenUp = message.deadlineMs <= nowMs
+      if (message.isGivenUp) {
         overdue.push(message)
       } else {
         this.#earliestDeadlineMs = Math.min(this.#earliestDeadlineMs, message.deadlineMs)
@@ -449,27 +446,27 @@ export class SendingLane {
     }
 
     if (overdue.length > 0) {
-      this.#dropExpired()
+      this.#dropGivenUp()
     }
 
     return overdue
   }
 
-  /** Treats the message as timed out, because its caller has cancelled it. */
+  /** Gives up on a message without reporting an outcome. */
   cancel(token: number): void {
     for (const { message } of this.inFlight) {
       if (message.token === token) {
-        message.expired = true
+        message.isGivenUp = true
       }
     }
 
     for (const message of this.#waiting) {
       if (message.token === token) {
-        message.expired = true
+        message.isGivenUp = true
       }
     }
 
-    this.#dropExpired()
+    this.#dropGivenUp()
   }
 
   /** Returns when to call `expire`. The time may be early, but is never late. */
@@ -480,8 +477,8 @@ export class SendingLane {
       : undefined
   }
 
-  #dropExpired(): void {
-    this.#waiting.retain((message) => !message.expired || message.sentBytes > 0)
+  #dropGivenUp(): void {
+    this.#waiting.retain((message) => !message.isGivenUp || message.sentBytes > 0)
   }
 
   /**
@@ -498,6 +495,6 @@ export class SendingLane {
       messages.add(message)
     }
 
-    return [...messages].filter((message) => !message.expired)
+    return [...messages].filter((message) => !message.isGivenUp)
   }
 }
