@@ -1,7 +1,7 @@
-// Limits that several stream modules share.
+// Limits on the streams of one link, and on the *lane* of the link that carries their messages.
 
-import { KIB } from '../base/units.ts'
-import { FRAGMENT_BYTES_MAX } from '../link/limits.ts'
+import { KIB, MIB } from '../base/units.ts'
+import { FRAGMENT_BYTES_MAX, LINK_WINDOW_BYTES } from '../link/limits.ts'
 
 /**
  * Maximum size of a message on the streams lane. Such a message fits into one link fragment, so no
@@ -14,3 +14,28 @@ export const STREAMS_MESSAGE_BYTES_MAX = FRAGMENT_BYTES_MAX
  * fill one message.
  */
 export const STREAM_PENDING_BYTES_MAX = 64 * KIB
+
+/**
+ * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial
+ * window, so a hostile peer can make us buffer 64 MiB if the application accepts every stream and
+ * reads none. Further streams are refused as `too-many`, and our own `open` throws `queue-full`.
+ */
+export const STREAMS_MAX = 8_192
+
+/**
+ * Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows
+ * until another stream ends.
+ */
+export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
+
+/**
+ * Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and
+ * further data waits in its stream.
+ */
+export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
+
+/**
+ * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent
+ * immediately. At the limit, small writes wait and are combined.
+ */
+export const STREAMS_UNSETTLED_MESSAGES_MAX = 64

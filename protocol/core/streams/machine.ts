@@ -4,8 +4,8 @@
 // application's calls and the peer's messages, and performs its effects.
 //
 // Each side has a random instance number. When the peer's number changes, we know that the peer has
-// restarted and lost its streams. stream.ts holds the state of one stream, and message-builder.ts
-// decides what goes into each message. See README.md.
+// restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts numbers
+// the streams, and message-builder.ts decides what goes into each message. See README.md.
 //
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
@@ -22,8 +22,6 @@
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import { KIB, MIB } from '../base/units.ts'
-import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
 import type {
   StreamFailure,
@@ -33,49 +31,20 @@ import type {
 } from './host-interface.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
-import { type GrowthPool, Stream } from './stream.ts'
+import type { Stream } from './stream.ts'
+import { StreamTable } from './stream-table.ts'
+import { UnsettledMessages } from './unsettled-messages.ts'
 
 export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
 
-/**
- * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial
- * window, so a hostile peer can make us buffer 64 MiB if the application accepts every stream and
- * reads none. Further streams are refused as `too-many`, and our own `open` throws `queue-full`.
- */
-export const STREAMS_MAX = 8_192
-/**
- * Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows
- * until another stream ends.
- */
-export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
-/**
- * Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and
- * further data waits in its stream.
- */
-export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
-/**
- * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent
- * immediately. At the limit, small writes wait and are combined.
- */
-export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
 /**
  * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams
  * and acknowledges nothing reaches this limit.
  */
 export const STREAM_REFUSALS_MAX = 1_024
 
-/** A message on the lane that the peer has not acknowledged yet. */
-interface UnsettledMessage {
-  readonly bytes: number
-  /** The streams that have an `open`, `data` or `end` frame in it. */
-  readonly senders: readonly Stream[]
-}
-
 /** The code of a `reset` or `stop` frame that the application did not ask for. */
 const UNSPECIFIED_CODE = 0
-
-/** Stream numbers have 32 bits. */
-const STREAM_ID_LIMIT = 2 ** 32
 
 /**
  * In place of the receiver's instance number, this addresses whichever instance gets the message.
@@ -90,40 +59,24 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    */
   wakeAtMs: number | undefined
   readonly #instance: number
-  /** The number of the peer's first stream, 0 or 1. All its streams have the same parity. */
-  readonly #firstRemoteId: number
-  readonly #streams = new Map<number, Stream>()
-  /** How much the windows of all streams together may still grow. */
-  readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
+  readonly #streams: StreamTable
   readonly #builder = new MessageBuilder()
-  /** Our messages that the link has not acknowledged, by token. */
-  readonly #unsettled = new Map<number, UnsettledMessage>()
-  #unsettledBytes = 0
-  /** When the link last acknowledged a message of ours. */
-  #settledAtMs = Number.NEGATIVE_INFINITY
+  readonly #unsettled = new UnsettledMessages()
   /**
    * When the peer last sent us a message of the maximum size, which indicates that it has more data
    * queued.
    */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
-  #lastToken = 0
   #peerInstance: number | undefined
   /** True if the peer has sent anything since we last abandoned all streams. */
   #isPeerActive = false
   /** True if we must send our instance number to the peer, even when there is no data to send. */
   #mustSendInstance = false
-  #nextLocalId: number
-  /** The lowest number that the peer may use for its next stream. */
-  #nextRemoteId: number
-  /** The number of open streams that we have opened ourselves. */
-  #localCount = 0
   #effects: StreamsEffect[] = []
 
   constructor({ instance, even }: StreamsOptions) {
     this.#instance = instance
-    this.#nextLocalId = even ? 0 : 1
-    this.#firstRemoteId = even ? 1 : 0
-    this.#nextRemoteId = this.#firstRemoteId
+    this.#streams = new StreamTable({ even })
   }
 
   get openStreams(): number {
@@ -132,20 +85,11 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Allocates the number of a new stream, or returns undefined if too many are open. */
   reserve(): number | undefined {
-    if (this.#localCount >= STREAMS_MAX || this.#nextLocalId >= STREAM_ID_LIMIT) {
-      return undefined
-    }
-
-    const id = this.#nextLocalId
-    this.#nextLocalId += 2
-    this.#localCount++
-    this.#streams.set(id, new Stream(id, 'local', this.#pool))
-
-    return id
+    return this.#streams.addLocal()?.id
   }
 
   isOpen(stream: number): boolean {
-    return this.#streams.has(stream)
+    return this.#streams.get(stream) !== undefined
   }
 
   isFull(stream: number): boolean {
@@ -173,8 +117,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     // If the stream has frames queued or in flight, it may be waiting behind our other streams, so
     // any acknowledgement on the lane counts as its progress.
     const isInOurQueue =
-      stream.canSend || stream.openDue !== undefined || stream.unsettledMessages > 0
-    const sentAtMs = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
+      stream.canSend || stream.dueOpenLabel !== undefined || stream.unsettledMessages > 0
+    const sentAtMs = isInOurQueue ? this.#unsettled.settledAtMs : stream.settledAtMs
 
     // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
     // other streams. Any full-sized message from the peer then counts as its progress too.
@@ -199,7 +143,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#receiveMessage(input.message)
 
       case 'settled':
-        return this.#handleAcknowledgement(input.token, nowMs)
+        return this.#unsettled.settle(input.token, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
@@ -228,7 +172,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   ): void {
     switch (input.kind) {
       case 'open':
-        stream.openDue = input.label
+        stream.dueOpenLabel = input.label
         return this.#builder.queueControl(stream)
 
       case 'write':
@@ -260,7 +204,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       case 'stop':
         // The peer must be notified unless we have already confirmed all of its data.
         if (stream.receiving === 'open' || stream.confirmDue) {
-          stream.stopDue = input.code
+          stream.dueStopCode = input.code
         }
 
         stream.abortReceiving()
@@ -277,8 +221,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#refuse(stream.id, input.reason)
 
       case 'read':
-        if (stream.read(input.bytes)) {
-          // The peer should be told that it may send more.
+        stream.read(input.bytes)
+        if (stream.needsWindowUpdate) {
           stream.windowDue = true
           this.#builder.queueControl(stream)
         }
@@ -290,7 +234,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /** Stops sending. With a `code`, the peer is notified with a `reset` frame. */
   #abortSending(stream: Stream, code: number | undefined): void {
     stream.abortSending()
-    stream.resetDue = code
+    stream.dueResetCode = code
   }
 
   // ---- messages from the peer -------------------------------------------------------------------
@@ -334,7 +278,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
 
     this.#peerInstance = peer
-    this.#nextRemoteId = this.#firstRemoteId
+    this.#streams.peerRestarted()
     this.#mustSendInstance = true
   }
 
@@ -349,7 +293,11 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     const stream = this.#streams.get(frame.stream)
     if (stream === undefined) {
-      return this.#drop(this.#wasUsedBefore(frame.stream) ? 'stale' : 'unexpected')
+      return this.#drop(this.#streams.wasUsed(frame.stream) ? 'stale' : 'unexpected')
+    }
+
+    if (isForEndedHalf(frame, stream)) {
+      return this.#drop('stale')
     }
 
     switch (frame.kind) {
@@ -357,10 +305,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#receiveData(stream, frame.bytes)
 
       case 'end':
-        if (stream.receiving === 'done') {
-          return this.#drop('stale')
-        }
-
         stream.receiving = 'done'
         stream.windowDue = false
         stream.confirmDue = true
@@ -378,7 +322,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'confirm':
         if (stream.sending !== 'unconfirmed') {
-          return this.#drop(stream.sending === 'done' ? 'stale' : 'unexpected')
+          return this.#drop('unexpected')
         }
 
         stream.sending = 'done'
@@ -386,19 +330,11 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#forgetIfFinished(stream)
 
       case 'reset':
-        if (stream.receiving === 'done') {
-          return this.#drop('stale')
-        }
-
         stream.abortReceiving()
         this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
         return this.#forgetIfFinished(stream)
 
       case 'stop':
-        if (stream.sending === 'done') {
-          return this.#drop('stale')
-        }
-
         this.#abortSending(stream, undefined)
         this.#fail(stream.id, 'sending', { why: 'stop', code: frame.code })
         return this.#forgetIfFinished(stream)
@@ -412,68 +348,45 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#fail(stream.id, 'both', { why: 'refused', reason: frame.reason })
 
       case 'window':
-        if (stream.sending === 'done') {
-          return this.#drop('stale')
-        }
-
         stream.addCredit(frame.moreBytes)
         return this.#builder.queueData(stream)
     }
   }
 
   #receiveOpen(id: number, label: string): void {
-    if (!this.#isRemoteId(id)) {
-      return this.#drop('unexpected')
+    switch (this.#streams.addRemote(id)) {
+      case 'added':
+        return this.#emit({ kind: 'opened', stream: id, label })
+
+      case 'not-theirs':
+        return this.#drop('unexpected')
+
+      case 'duplicate':
+        return this.#drop('duplicate')
+
+      case 'too-many':
+        this.#drop('over-window')
+        return this.#refuse(id, 'too-many')
     }
-
-    if (id < this.#nextRemoteId) {
-      return this.#drop('duplicate')
-    }
-
-    this.#nextRemoteId = id + 2
-
-    const remoteCount = this.#streams.size - this.#localCount
-    if (remoteCount >= STREAMS_MAX) {
-      this.#drop('over-window')
-      return this.#refuse(id, 'too-many')
-    }
-
-    this.#streams.set(id, new Stream(id, 'remote', this.#pool))
-    this.#emit({ kind: 'opened', stream: id, label })
   }
 
   #receiveData(stream: Stream, view: Uint8Array): void {
-    if (stream.receiving === 'done') {
-      return this.#drop('stale')
-    }
-
-    if (!stream.received(view.length)) {
+    if (view.length > stream.peerCreditBytes) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
       this.#abortSending(stream, stream.sending === 'done' ? undefined : UNSPECIFIED_CODE)
       stream.abortReceiving()
-      stream.stopDue = UNSPECIFIED_CODE
+      stream.dueStopCode = UNSPECIFIED_CODE
       this.#builder.queueControl(stream)
 
       return this.#fail(stream.id, 'both', { why: 'over-window' })
     }
 
+    stream.received(view.length)
+
     if (view.length > 0) {
       this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
     }
-  }
-
-  /**
-   * Returns true if a stream with this number has already ended. Late frames for it may still
-   * arrive.
-   */
-  #wasUsedBefore(id: number): boolean {
-    const nextId = this.#isRemoteId(id) ? this.#nextRemoteId : this.#nextLocalId
-    return id < nextId
-  }
-
-  #isRemoteId(id: number): boolean {
-    return id % 2 === this.#firstRemoteId
   }
 
   #refuse(id: number, reason: StreamRefusal): void {
@@ -498,9 +411,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       }
     }
 
-    if (this.#isRemoteId(remoteBelow)) {
-      this.#nextRemoteId = Math.max(this.#nextRemoteId, remoteBelow)
-    }
+    this.#streams.skipRemoteIds(remoteBelow)
   }
 
   /**
@@ -509,19 +420,17 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    */
   #abandonAll(): void {
     this.#unsettled.clear()
-    this.#unsettledBytes = 0
     this.#loseAll()
 
     const overFrame: StreamFrame = {
       kind: 'over',
       instance: this.#peerInstance ?? ANY_INSTANCE,
-      mineBelow: this.#nextLocalId,
-      yoursBelow: this.#nextRemoteId,
+      mineBelow: this.#streams.nextLocalId,
+      yoursBelow: this.#streams.nextRemoteId,
     }
 
-    // The first streams have the numbers 0 and 1. On an unused link there is nothing to report.
-    const hasHadStreams = this.#nextLocalId > 1 || this.#nextRemoteId > 1
-    const wasUsed = hasHadStreams || this.#peerInstance !== undefined
+    // On an unused link there is nothing to report.
+    const wasUsed = this.#streams.hasHadStreams || this.#peerInstance !== undefined
     this.#builder.over = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }
@@ -546,12 +455,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #forget(stream: Stream): void {
-    if (!this.#streams.delete(stream.id)) {
+    if (!this.#streams.delete(stream)) {
       return
-    }
-
-    if (stream.isLocal) {
-      this.#localCount--
     }
 
     stream.abortSending()
@@ -563,17 +468,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Runs after every input, and sends as many messages as the lane has room for. */
   #sendMessages(nowMs: number): void {
-    if (this.#unsettled.size === 0) {
+    if (this.#unsettled.isEmpty) {
       this.wakeAtMs = undefined
     }
 
-    while (
-      this.#unsettled.size < STREAMS_UNSETTLED_MESSAGES_MAX &&
-      this.#unsettledBytes < STREAMS_UNSETTLED_BYTES_MAX
-    ) {
+    while (!this.#unsettled.isFull) {
       // While the lane is busy, small writes wait so that they can be coalesced.
-      const mayCoalesce =
-        this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
+      const mayCoalesce = this.wakeAtMs !== undefined || this.#unsettled.isHalfFull
 
       // After we have abandoned all streams, the peer may have restarted under a new number. Until
       // we hear from it again, we therefore address our messages to any instance.
@@ -594,14 +495,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.wakeAtMs = nowMs + 1
     }
 
-    const token = ++this.#lastToken
-    this.#unsettled.set(token, { bytes: message.length, senders })
-    this.#unsettledBytes += message.length
+    const token = this.#unsettled.add(message.length, senders)
     this.#emit({ kind: 'send', token, message })
-
-    for (const stream of senders) {
-      stream.unsettledMessages++
-    }
 
     for (const stream of drained) {
       this.#emit({ kind: 'drained', stream })
@@ -609,22 +504,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     for (const stream of maybeEnded) {
       this.#forgetIfFinished(stream)
-    }
-  }
-
-  #handleAcknowledgement(token: number, nowMs: number): void {
-    const unsettled = this.#unsettled.get(token)
-    if (unsettled === undefined) {
-      return
-    }
-
-    this.#unsettled.delete(token)
-    this.#unsettledBytes -= unsettled.bytes
-    this.#settledAtMs = nowMs
-
-    for (const stream of unsettled.senders) {
-      stream.unsettledMessages--
-      stream.settledAtMs = nowMs
     }
   }
 
@@ -638,5 +517,23 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   #emit(effect: StreamsEffect): void {
     this.#effects.push(effect)
+  }
+}
+
+/** True if the frame concerns a direction of the stream that has already ended on our side. */
+function isForEndedHalf({ kind }: StreamFrame, stream: Stream): boolean {
+  switch (kind) {
+    case 'data':
+    case 'end':
+    case 'reset':
+      return stream.receiving === 'done'
+
+    case 'confirm':
+    case 'stop':
+    case 'window':
+      return stream.sending === 'done'
+
+    default:
+      return false
   }
 }

@@ -187,7 +187,7 @@ export class MessageBuilder {
         continue
       }
 
-      if (stream.openDue !== undefined) {
+      if (stream.dueOpenLabel !== undefined) {
         senders.push(stream)
       }
 
@@ -200,9 +200,9 @@ export class MessageBuilder {
 
   /** Writes the stream's pending control frames, and marks them as sent. */
   #writeDueFrames(stream: Stream, writer: Writer): void {
-    const { id, openDue, resetDue, stopDue } = stream
-    if (openDue !== undefined) {
-      writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
+    const { id, dueOpenLabel, dueResetCode, dueStopCode } = stream
+    if (dueOpenLabel !== undefined) {
+      writeStreamFrame({ kind: 'open', stream: id, label: dueOpenLabel }, writer)
     }
 
     if (stream.acceptDue) {
@@ -214,21 +214,21 @@ export class MessageBuilder {
       stream.confirmDue = false
     }
 
-    if (resetDue !== undefined) {
-      writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
+    if (dueResetCode !== undefined) {
+      writeStreamFrame({ kind: 'reset', stream: id, code: dueResetCode }, writer)
     }
 
-    if (stopDue !== undefined) {
-      writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
+    if (dueStopCode !== undefined) {
+      writeStreamFrame({ kind: 'stop', stream: id, code: dueStopCode }, writer)
     }
 
     if (stream.windowDue) {
       writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
     }
 
-    stream.openDue = undefined
-    stream.resetDue = undefined
-    stream.stopDue = undefined
+    stream.dueOpenLabel = undefined
+    stream.dueResetCode = undefined
+    stream.dueStopCode = undefined
     stream.windowDue = false
     stream.acceptDue = false
   }
@@ -276,7 +276,7 @@ export class MessageBuilder {
     if (bytes > 0) {
       const wasFull = stream.isFull
       writeDataHeader(stream.id, bytes, writer)
-      stream.moveTo(writer, bytes)
+      stream.moveDataTo(writer, bytes)
       stream.turnBytes -= bytes
       senders.push(stream)
 

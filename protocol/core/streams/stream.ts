@@ -53,11 +53,10 @@ export class Stream {
   /** When the link last acknowledged such a message. */
   settledAtMs = Number.NEGATIVE_INFINITY
 
-  // Control frames that must still be sent. `openDue` holds the stream's label, and the next two
-  // hold the application's error codes.
-  openDue: string | undefined
-  resetDue: number | undefined
-  stopDue: number | undefined
+  // The control frames that must still be sent. The first three are undefined unless they are due.
+  dueOpenLabel: string | undefined
+  dueResetCode: number | undefined
+  dueStopCode: number | undefined
   windowDue = false
   acceptDue = false
   /** The `confirm` frame is held back until the stream has been accepted. */
@@ -82,7 +81,6 @@ export class Stream {
 
   readonly #pool: GrowthPool
   #windowBytes = STREAM_WINDOW_BYTES_MIN
-  /** Bytes that the peer may still send. */
   #peerCreditBytes = STREAM_WINDOW_BYTES_MIN
   /** Bytes that have arrived and that the application has not read. */
   #unreadBytes = 0
@@ -133,7 +131,7 @@ export class Stream {
   }
 
   /** Writes the next bytes into a message, at most `sendableBytes`. */
-  moveTo(writer: Writer, bytes: number): void {
+  moveDataTo(writer: Writer, bytes: number): void {
     this.#pendingBytes -= bytes
     this.#creditBytes -= bytes
 
@@ -168,24 +166,28 @@ export class Stream {
     return this.#unreadBytes
   }
 
-  /** Returns false if the peer sent more than its window. */
-  received(bytes: number): boolean {
-    if (bytes > this.#peerCreditBytes) {
-      return false
-    }
+  /** Bytes that the peer may still send. */
+  get peerCreditBytes(): number {
+    return this.#peerCreditBytes
+  }
 
+  /** Records that data has arrived, at most `peerCreditBytes`. */
+  received(bytes: number): void {
     this.#peerCreditBytes -= bytes
     this.#unreadBytes += bytes
-    return true
+  }
+
+  /** Records that the application has read data. */
+  read(bytes: number): void {
+    this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
   }
 
   /**
-   * Records a read, and returns true if it is time to send a window update. Normally that is when
-   * half the window is free. A peer that is already blocked gets an update after every read, so
-   * that it can distinguish a slow reader from one that has stopped.
+   * True if a read should be followed by a window update. Normally that is when half the window is
+   * free. A peer that is already blocked gets an update after every read, so that it can
+   * distinguish a slow reader from one that has stopped.
    */
-  read(bytes: number): boolean {
-    this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
+  get needsWindowUpdate(): boolean {
     return this.receiving === 'open' && (this.#isWindowHalfFree || this.#peerCreditBytes === 0)
   }
 
@@ -194,7 +196,7 @@ export class Stream {
     return this.#grantableBytes >= this.#windowBytes / 2
   }
 
-  /** Returns how many more bytes the peer may send. Grows the window if the reader keeps up. */
+  /** Gives the peer more credit, and returns how much. Grows the window if the reader keeps up. */
   grant(): number {
     const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
     const growth = this.#isWindowHalfFree
@@ -236,9 +238,9 @@ export class Stream {
 
   get hasControlFrames(): boolean {
     return (
-      this.openDue !== undefined ||
-      this.resetDue !== undefined ||
-      this.stopDue !== undefined ||
+      this.dueOpenLabel !== undefined ||
+      this.dueResetCode !== undefined ||
+      this.dueStopCode !== undefined ||
       this.windowDue ||
       this.acceptDue ||
       (this.confirmDue && this.mayConfirm)
