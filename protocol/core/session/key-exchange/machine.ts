@@ -1,17 +1,13 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are
 // extended to their other paths.
 //
-// The machine does no cryptography itself. Instead, it has the host begin a *task*. A task is one
-// side of a handshake (dial or answer), or one side of the exchange that adds a path (join or
-// accept). The machine passes the peer's messages to that task with `feed` effects, and receives
-// the outcome as a `result` input. A handshake always runs over a relay path. Every other path,
-// including a direct connection, is then added to the session with a short exchange called a
-// *join* (path-keys.ts). M1, M2 and M3 are the three messages of a handshake. README.md covers the
-// case where both peers dial at once.
+// A *session* is the keys that one handshake has produced, and a *record* is a message that is
+// encrypted with them. A handshake always runs over a relay path (handshakes.ts). Every other path,
+// including a direct connection, is then added to the session with a short exchange called a *join*
+// (path-keys.ts). This file decides when a new session is needed, and connects those two.
 //
-// A handshake that we start is a *dial*, and one that the peer starts is an *answer*. A *record* is
-// a message that is encrypted with the session's keys. In a large room, handshakes queue behind
-// each other, so the timeouts first ask the room's `HandshakeLoad` if a delay is to be expected.
+// The machine does no cryptography itself. It has the host run each side of a handshake or join as
+// a *task*, whose outcome returns as a `result` input (types.ts).
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
@@ -21,37 +17,14 @@
 // 4. A message cannot tear down a working session or path unless its sender has proved that it
 //    holds the peer's keys.
 
-import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { DAY_MS } from '../../base/units.ts'
 import type { MessageType } from '../handshake/header.ts'
 import type { Role } from '../handshake/session.ts'
-import type { HandshakeLoad } from './handshake-load.ts'
-import {
-  HANDSHAKE_RESEND_MS,
-  isDue,
-  PathKeys,
-  type ResendingTask,
-  type SessionState,
-} from './path-keys.ts'
+import { type Handshake, Handshakes, type HandshakesOwner } from './handshakes.ts'
+import { hasPassed, PathKeys, type SessionState } from './path-keys.ts'
 import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
-/**
- * In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it
- * is unconfirmed for this long.
- */
-const M3_REPEAT_MS = 10_000
-/**
- * When both peers start a handshake at once, the side that wins the tie-break initially ignores the
- * other side's handshake. Once the winner has sent its first message more than this number of
- * times, it assumes that its messages are being lost, and responds to the other side.
- */
-const CROSSED_DIAL_TRIES = 2
-/**
- * After this number of unanswered attempts, which take 7 s in total, the current room may be losing
- * messages. The handshake then moves to another shared room, if there is one.
- */
-const DIAL_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = DAY_MS
 /**
@@ -75,40 +48,11 @@ interface KeyExchangeConfig {
   readonly wins: boolean
 }
 
-/** A handshake in progress. It is called a *dial* if we started it. */
-interface Handshake extends ResendingTask {
-  readonly path: number
-}
-
-/** A handshake that the peer started. */
-interface Answer extends Handshake {
-  /** The peer's first message, by which we recognize a repetition. */
-  readonly m1: Uint8Array
-}
-
-/**
- * The dial that produced the session. We keep it so that we can resend M3, until we know that the
- * peer has received it.
- */
-interface UnconfirmedDial {
-  readonly task: number
-  readonly path: number
-  readonly m3: Uint8Array | undefined
-  /** When we resend M3 unasked. It is set only in a large room. */
-  dueAtMs: number | undefined
-}
-
 export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchangeEffect> {
   readonly #config: KeyExchangeConfig
   readonly #paths: PathKeys
+  readonly #handshakes: Handshakes
   #session: SessionState | undefined
-  #dial: Handshake | undefined
-  #unconfirmedDial: UnconfirmedDial | undefined
-  /**
-   * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but
-   * continues only one of them.
-   */
-  readonly #answers = new Map<number, Answer>()
   /** True from the moment that we need keys until a path has them. */
   #needsKeys = false
   /** True if the session must be replaced. */
@@ -122,10 +66,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   constructor(config: KeyExchangeConfig) {
     this.#config = config
-    this.#paths = new PathKeys({
+
+    const owner: HandshakesOwner = {
       newTask: () => ++this.#lastTask,
-      emit: (effect) => this.#emit(effect),
-    })
+      emit: (effect) => this.#effects.push(effect),
+      established: (handshake, role, nowMs) => this.#adoptSession(handshake, role, nowMs),
+      setNeedsKeys: (needsKeys) => {
+        this.#needsKeys = needsKeys
+      },
+    }
+
+    this.#paths = new PathKeys(owner)
+    this.#handshakes = new Handshakes(config.wins, this.#paths, owner)
   }
 
   /**
@@ -133,19 +85,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
    * become readable when it completes.
    */
   get isBusy(): boolean {
-    return this.#dial !== undefined || this.#answers.size > 0 || this.#paths.isJoining
+    return this.#handshakes.isDialing || this.#handshakes.isAnswering || this.#paths.isJoining
   }
 
   get wakeAtMs(): number | undefined {
     const times = [
-      this.#dial?.dueAtMs,
-      this.#unconfirmedDial?.dueAtMs,
       this.#joinDeadlineMs,
+      ...this.#handshakes.resendTimes(),
       ...this.#paths.resendTimes(),
     ]
-    for (const answer of this.#answers.values()) {
-      times.push(answer.dueAtMs)
-    }
 
     // A session's expiry matters only if we can start a handshake, and are not already due to.
     if (this.#paths.newestRelay !== undefined && !this.#isSessionStale) {
@@ -203,7 +151,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #dialIfNeeded(): void {
     const { newestRelay, isAnyOpen } = this.#paths
-    if (!this.#needsKeys || this.#dial !== undefined || newestRelay === undefined) {
+    if (!this.#needsKeys || this.#handshakes.isDialing || newestRelay === undefined) {
       return
     }
 
@@ -211,24 +159,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     // could then be answering such a handshake and wait for each other. The tie-break winner
     // therefore starts its own handshake, unless it is already answering one on this path.
     const waitsForPeer = this.#config.wins
-      ? this.#answers.has(newestRelay.id)
-      : this.#answers.size > 0
+      ? this.#handshakes.isAnsweringOn(newestRelay.id)
+      : this.#handshakes.isAnswering
     if (waitsForPeer) {
       return
     }
 
     // With a good session, a join is enough to give a path keys, so we just wait for one to open.
     if (this.#session === undefined || this.#isSessionStale) {
-      this.#beginDial(newestRelay.id)
+      this.#handshakes.beginDial(newestRelay.id)
     } else if (isAnyOpen) {
       this.#needsKeys = false
     }
-  }
-
-  #beginDial(path: number): void {
-    const task = ++this.#lastTask
-    this.#dial = { task, path, tries: 0 }
-    this.#emit({ kind: 'begin', task, as: 'dial', path })
   }
 
   #requestNewSession(): void {
@@ -256,16 +198,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #onPathDown(pathId: number): void {
     this.#paths.remove(pathId)
-
-    if (this.#dial?.path === pathId) {
-      this.#endDial()
-      this.#needsKeys = true
-    }
-
-    this.#endAnswer(pathId)
-    if (this.#unconfirmedDial?.path === pathId) {
-      this.#endUnconfirmedDial()
-    }
+    this.#handshakes.onPathDown(pathId)
   }
 
   #onPathBroken(pathId: number): void {
@@ -282,9 +215,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       return
     }
 
-    if (this.#unconfirmedDial?.task === sessionId) {
-      this.#endUnconfirmedDial()
-    }
+    this.#handshakes.confirm(sessionId)
 
     const path = this.#paths.get(pathId)
     path?.load?.advanced(nowMs)
@@ -305,14 +236,13 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
     // waiting for it.
-    if (this.#loadOn(session.path)?.mayBeQueued(session.sinceMs, nowMs)) {
-      return this.#repeatM3(nowMs)
+    if (this.#paths.loadOn(session.path)?.mayBeQueued(session.sinceMs, nowMs)) {
+      return this.#handshakes.repeatM3(session.sinceMs, nowMs)
     }
 
     // The pause applies only once a record has confirmed our last handshake. Until then, the peer
     // may really lack its keys.
-    const isLastHandshakeConfirmed = this.#unconfirmedDial === undefined
-    if (isLastHandshakeConfirmed && nowMs < this.#nextRenewalAllowedAtMs) {
+    if (this.#handshakes.isLastDialConfirmed && nowMs < this.#nextRenewalAllowedAtMs) {
       return
     }
 
@@ -332,16 +262,13 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'm1':
         // A handshake is bound to both peers' session ids in a room. A direct connection does not
         // provide those ids, so it cannot carry a handshake.
-        return path.via === 'relay' ? this.#onM1(pathId, bytes) : this.#dropUnexpected()
+        return path.via === 'relay' ? this.#handshakes.onM1(pathId, bytes) : this.#dropUnexpected()
 
-      case 'm2': {
-        const ourDials = [this.#dial, this.#unconfirmedDial]
-        const dialOnPath = ourDials.find((dial) => dial?.path === pathId)
-        return this.#feed(dialOnPath, bytes)
-      }
+      case 'm2':
+        return this.#handshakes.onM2(pathId, bytes)
 
       case 'm3':
-        return this.#feed(this.#answers.get(pathId), bytes)
+        return this.#handshakes.onM3(pathId, bytes)
 
       case 'join':
       case 'accept':
@@ -356,50 +283,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
         return type === 'join'
           ? this.#paths.onJoin(path, bytes, this.#session)
-          : this.#feed(path.join, bytes)
+          : this.#paths.feed(path.join, bytes)
     }
-  }
-
-  /** Answers a handshake that the peer has started, unless our own takes precedence. */
-  #onM1(path: number, m1: Uint8Array): void {
-    // The peer repeats M1 if our M2 was lost. The task then sends the same M2 again.
-    const existing = this.#answers.get(path)
-    if (existing !== undefined && equalBytes(existing.m1, m1)) {
-      return this.#feed(existing, m1)
-    }
-
-    if (this.#dial !== undefined) {
-      // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not
-      // seem to reach the other side.
-      if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) {
-        return
-      }
-
-      // The winner never abandons its own handshake. The loser abandons its own as soon as the
-      // winner's M1 arrives on the same path.
-      if (!this.#config.wins && this.#dial.path === path) {
-        this.#endDial()
-      }
-
-      // We will dial again if the peer's handshake fails.
-      this.#needsKeys = true
-    }
-
-    this.#endAnswer(path)
-
-    const answer = { task: ++this.#lastTask, path, m1, tries: 0 }
-    this.#answers.set(path, answer)
-    this.#emit({ kind: 'begin', task: answer.task, as: 'answer', path })
-    this.#feed(answer, m1)
-  }
-
-  /** Passes a message to the task that waits for it, or drops the message if there is none. */
-  #feed(recipient: { readonly task: number } | undefined, bytes: Uint8Array): void {
-    if (recipient === undefined) {
-      return this.#dropUnexpected()
-    }
-
-    this.#emit({ kind: 'feed', task: recipient.task, bytes })
   }
 
   // ---- results of tasks -------------------------------------------------------------------------
@@ -407,25 +292,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   /** Passes a result to the handshake or join that owns the task. */
   #onResult(task: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') {
-      this.#emit({ kind: 'drop', reason: result.reason })
+      this.#effects.push({ kind: 'drop', reason: result.reason })
     }
 
-    if (task === this.#dial?.task) {
-      return this.#onDialResult(this.#dial, result, nowMs)
-    }
-
-    for (const answer of this.#answers.values()) {
-      if (task === answer.task) {
-        return this.#onAnswerResult(answer, result, nowMs)
-      }
-    }
-
-    if (task === this.#unconfirmedDial?.task) {
-      // The peer has repeated M2, so our M3 was lost.
-      if (result.kind === 'repeat') {
-        this.#transmit(this.#unconfirmedDial.path, result.bytes)
-      }
-      return
+    if (this.#handshakes.owns(task)) {
+      return this.#handshakes.onResult(task, result, nowMs)
     }
 
     const outcome = this.#paths.onResult(task, result, this.#session, nowMs)
@@ -434,86 +305,20 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
-  #onDialResult(dial: Handshake, result: TaskResult, nowMs: number): void {
-    switch (result.kind) {
-      case 'send':
-        return this.#paths.send(dial, dial.path, result.bytes, nowMs, result.isSent)
-
-      case 'established':
-        this.#completeDial(dial, result.reply)
-        return this.#adoptSession(dial, result.role, nowMs)
-
-      case 'impossible':
-        this.#endDial()
-        this.#needsKeys = false
-        return
-    }
-  }
-
-  /** Sends M3, and keeps the dial until a record from the peer shows that M3 has arrived. */
-  #completeDial({ task, path }: Handshake, m3: Uint8Array | undefined): void {
-    if (m3 !== undefined) {
-      this.#transmit(path, m3)
-    }
-
-    // If both handshakes finish at once, both peers must end up with the same keys. The winner
-    // therefore ends the peer's handshakes, while the loser keeps answering.
-    if (this.#config.wins) {
-      this.#endAllAnswers()
-    }
-
-    // The task lives on, because the peer may repeat its M2.
-    this.#dial = undefined
-    this.#endUnconfirmedDial()
-    this.#unconfirmedDial = { task, path, m3, dueAtMs: undefined }
-  }
-
-  #onAnswerResult(answer: Answer, result: TaskResult, nowMs: number): void {
-    switch (result.kind) {
-      case 'send':
-        return this.#paths.send(answer, answer.path, result.bytes, nowMs)
-
-      case 'repeat':
-        return this.#transmit(answer.path, result.bytes)
-
-      case 'established':
-        this.#endAllAnswers()
-        return this.#adoptSession(answer, result.role, nowMs)
-
-      case 'impossible':
-        return this.#endAnswer(answer.path)
-
-      case 'drop': {
-        // Once we have sent M2, a forged message must not end the handshake, because the real M3
-        // may still arrive.
-        const hasSentM2 = answer.message !== undefined
-        if (!hasSentM2) {
-          this.#endAnswer(answer.path)
-        }
-      }
-    }
-  }
-
   /** Replaces the current session with the one that this handshake has established. */
   #adoptSession({ task, path, sinceMs = 0 }: Handshake, role: Role, nowMs: number): void {
     if (this.#session !== undefined) {
-      this.#emit({ kind: 'retire', session: this.#session.id })
+      this.#effects.push({ kind: 'retire', session: this.#session.id })
     }
 
-    this.#endDial()
+    this.#handshakes.endDial()
     this.#session = { id: task, role, path, sinceMs: nowMs }
     this.#needsKeys = false
     this.#isSessionStale = false
 
-    const load = this.#loadOn(path)
+    const load = this.#paths.loadOn(path)
     load?.advanced(nowMs)
-
-    // Usually the responder asks for a lost M3 by repeating M2. In a large room it waits much
-    // longer before it does, so we schedule a repetition ourselves.
-    const repeatAtMs = nowMs + M3_REPEAT_MS
-    if (this.#unconfirmedDial?.task === task && load?.mayBeQueued(nowMs, repeatAtMs)) {
-      this.#unconfirmedDial.dueAtMs = repeatAtMs
-    }
+    this.#handshakes.scheduleM3Repeat(task, nowMs)
 
     // In a large room, tell the link how slow this round trip was, since its records will queue
     // too.
@@ -524,19 +329,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   // ---- timeouts ---------------------------------------------------------------------------------
 
   #onWake(nowMs: number): void {
-    if (isDue(this.#dial, nowMs)) {
-      this.#retryDial(this.#dial, nowMs)
-    }
-
-    if (hasPassed(this.#unconfirmedDial?.dueAtMs, nowMs)) {
-      this.#repeatM3(nowMs)
-    }
-
-    for (const answer of this.#answers.values()) {
-      if (isDue(answer, nowMs)) {
-        this.#retryAnswer(answer, nowMs)
-      }
-    }
+    this.#handshakes.onWake(this.#session?.sinceMs ?? 0, nowMs)
 
     if (this.#paths.onWake(nowMs) === 'sessionLost') {
       this.#requestNewSession()
@@ -552,104 +345,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
-  /** Resends our unanswered M1, or after several tries starts afresh in another shared room. */
-  #retryDial(dial: Handshake, nowMs: number): void {
-    const otherRelay = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
-
-    if (otherRelay !== undefined) {
-      this.#endDial()
-      this.#beginDial(otherRelay.id)
-    } else if (dial.message !== undefined) {
-      this.#paths.send(dial, dial.path, dial.message, nowMs)
-    }
-  }
-
-  /**
-   * No M3 has arrived. Depending on the room's load and our tries, we wait, give up or resend M2.
-   */
-  #retryAnswer(answer: Answer, nowMs: number): void {
-    const { path, message, tries, sinceMs = nowMs } = answer
-
-    if (this.#loadOn(path)?.mayBeQueued(sinceMs, nowMs)) {
-      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
-      // do whether it is overloaded.
-      answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
-    } else if (message === undefined || tries > CROSSED_DIAL_TRIES) {
-      this.#endAnswer(path)
-    } else {
-      this.#paths.send(answer, path, message, nowMs)
-    }
-  }
-
-  /**
-   * Sends M3 again if the peer may lack it, or postpones that while our other handshakes are
-   * advancing.
-   */
-  #repeatM3(nowMs: number): void {
-    const dial = this.#unconfirmedDial
-    if (dial === undefined) {
-      return
-    }
-
-    const sentAtMs = this.#session?.sinceMs ?? 0
-    if (this.#loadOn(dial.path)?.isQueuedHere(sentAtMs, nowMs)) {
-      dial.dueAtMs = nowMs + M3_REPEAT_MS
-      return
-    }
-
-    dial.dueAtMs = undefined
-    if (dial.m3 !== undefined) {
-      this.#transmit(dial.path, dial.m3)
-    }
-  }
-
-  #loadOn(pathId: number): HandshakeLoad | undefined {
-    return this.#paths.get(pathId)?.load
-  }
-
-  // ---- effects ----------------------------------------------------------------------------------
-
-  #endDial(): void {
-    if (this.#dial !== undefined) {
-      this.#emit({ kind: 'end', task: this.#dial.task })
-      this.#dial = undefined
-    }
-  }
-
-  #endUnconfirmedDial(): void {
-    if (this.#unconfirmedDial !== undefined) {
-      this.#emit({ kind: 'end', task: this.#unconfirmedDial.task })
-      this.#unconfirmedDial = undefined
-    }
-  }
-
-  #endAnswer(path: number): void {
-    const answer = this.#answers.get(path)
-    if (answer !== undefined) {
-      this.#emit({ kind: 'end', task: answer.task })
-      this.#answers.delete(path)
-    }
-  }
-
-  #endAllAnswers(): void {
-    for (const path of this.#answers.keys()) {
-      this.#endAnswer(path)
-    }
-  }
-
-  #transmit(path: number, bytes: Uint8Array): void {
-    this.#emit({ kind: 'transmit', path, bytes })
-  }
-
   #dropUnexpected(): void {
-    this.#emit({ kind: 'drop', reason: 'unexpected' })
+    this.#effects.push({ kind: 'drop', reason: 'unexpected' })
   }
-
-  #emit(effect: KeyExchangeEffect): void {
-    this.#effects.push(effect)
-  }
-}
-
-function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
-  return deadlineMs !== undefined && nowMs >= deadlineMs
 }

@@ -66,7 +66,7 @@ interface OpenOptions {
 }
 
 /** The machine, which numbers the tasks and collects the effects. */
-interface PathKeysOwner {
+export interface PathKeysOwner {
   newTask(): number
   emit(effect: KeyExchangeEffect): void
 }
@@ -87,6 +87,10 @@ export class PathKeys {
 
   get(id: number): PathState | undefined {
     return this.#paths.get(id)
+  }
+
+  loadOn(id: number): HandshakeLoad | undefined {
+    return this.#paths.get(id)?.load
   }
 
   get newestRelay(): PathState | undefined {
@@ -228,6 +232,15 @@ export class PathKeys {
     this.#owner.emit({ kind: 'feed', task, bytes })
   }
 
+  /** Passes a message to the task that waits for it, or drops the message if there is none. */
+  feed(recipient: { readonly task: number } | undefined, bytes: Uint8Array): void {
+    if (recipient === undefined) {
+      return this.#owner.emit({ kind: 'drop', reason: 'unexpected' })
+    }
+
+    this.#owner.emit({ kind: 'feed', task: recipient.task, bytes })
+  }
+
   /** Handles the result of a task that belongs to one of our joins, or to one of the peer's. */
   onResult(
     task: number,
@@ -311,7 +324,7 @@ export class PathKeys {
     nowMs: number,
     isAlreadySent = false,
   ): void {
-    const load = this.get(path)?.load
+    const load = this.loadOn(path)
     if (sender.sinceMs === undefined) {
       // Only the first transmission counts as progress.
       load?.advanced(nowMs)
@@ -362,7 +375,11 @@ export class PathKeys {
 
 /** Returns true if the task's message must be resent now. */
 export function isDue(sender: ResendingTask | undefined, nowMs: number): sender is ResendingTask {
-  return sender?.dueAtMs !== undefined && nowMs >= sender.dueAtMs
+  return hasPassed(sender?.dueAtMs, nowMs)
+}
+
+export function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
+  return deadlineMs !== undefined && nowMs >= deadlineMs
 }
 
 function isRelay(path: PathState): boolean {

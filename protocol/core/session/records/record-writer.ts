@@ -91,7 +91,9 @@ export class RecordWriter {
         }
       }
     } catch {
-      // The keys have been erased. The link will resend any unacknowledged frames on another path.
+      // Normally the link or the path has closed, which makes `seal` reject. Whatever the cause,
+      // this record is lost, and an ordered channel cannot continue after a gap. The link resends
+      // the unacknowledged frames once it has another path or new keys.
       this.close()
     } finally {
       this.#isWriting = false
