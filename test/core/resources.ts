@@ -5,40 +5,39 @@ import type { Resources } from '../support/released.ts'
 
 export const LINK: Resources = [
   'bytesInFlight',
-  '#pendingAcks',
-  { '#unread.*': ['bytes'] },
   { '#sending.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
-  { '#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
+  { '#incoming': ['#pendingAcks', { '#unread.*': ['bytes'] }] },
+  { '#incoming.#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
 ]
 
 export const STREAMS: Resources = [
-  '#streams',
-  '#localCount',
-  '#unsettled',
-  '#unsettledBytes',
+  { '#streams': ['#streams', '#localCount'] },
+  { '#unsettled': ['#byToken', '#bytes'] },
   'wakeAtMs',
 ]
 
-export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
+export const SEND_QUEUE: Resources = ['#urgent', '#reliable', '#bytes', '#reliableCost']
 
-export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#incomingJoins'] }]
+export const KEY_EXCHANGE: Resources = [
+  { '#handshakes': ['#answers'] },
+  { '#paths': ['#paths', '#incomingJoins'] },
+]
 
 export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
 
 export const ROOM_OUTBOX: Resources = [
   '#unsettled',
   '#unconfirmed',
-  '#unsent',
+  '#deferred',
   '#deadlines',
-  '#appends',
-  '#appendBytes',
+  { '#log': ['#attempts', '#attemptBytes'] },
   { '#streams.*': ['retained'] },
   { '#members.*': ['pendingBytes'] },
 ]
 
-export const ROOM_INBOX: Resources = ['#stuck', '#waitingBytes']
+export const ROOM_INBOX: Resources = ['#waitingSinceMs', '#waitingBytes']
 
-export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaited']
+export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
 
 const CHANNELS: Resources = [
   'unsent',
@@ -58,7 +57,7 @@ const ROOM_DELIVERY: Resources = [
 
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
-  { '#link': ['bytesInFlight', { '#unread.*': ['bytes'] }] },
+  { '#link': ['bytesInFlight', { '#incoming.#unread.*': ['bytes'] }] },
   { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
 ]
 

@@ -214,7 +214,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     user: JSON.stringify({ userId: bobId }),
   })
 
-  for (const { member } of machine.roster.see({
+  for (const { member } of machine.roster.upsert({
     address: 99,
     peer,
     session,

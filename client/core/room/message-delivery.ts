@@ -108,9 +108,13 @@ export class MessageDelivery {
   // ---- members and the edge ---------------------------------------------------------------------
 
   added({ connectionId, credentials }: KnownMember): void {
-    // The outbox needs to tell a member's visits to the room apart, and calls each one a *stay*.
-    // The credentials identify it, because they contain a random number that is new for each join.
-    this.#dispatchToOutbox({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
+    // The credentials identify the membership, because they contain a random number that is new
+    // for each join.
+    this.#dispatchToOutbox({
+      kind: 'added',
+      member: connectionId,
+      membershipId: toBase64url(credentials),
+    })
   }
 
   /** Stops sending to the member. */

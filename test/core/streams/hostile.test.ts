@@ -10,12 +10,14 @@ import {
   writeStreamFrame,
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
-import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import {
-  STREAM_REFUSALS_MAX,
   STREAMS_GROWTH_BYTES_MAX,
   STREAMS_MAX,
+  STREAMS_MESSAGE_BYTES_MAX,
   STREAMS_UNSETTLED_MESSAGES_MAX,
+} from '../../../protocol/core/streams/limits.ts'
+import {
+  STREAM_REFUSALS_MAX,
   type StreamsEffect,
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
@@ -136,7 +138,8 @@ describe('a peer that fills all windows', () => {
     // Streams that end return their growth to the pool.
     victim.machine.receive({ kind: 'abandoned' }, 0)
     expect(victim.machine.openStreams).toBe(0)
-    expect(fieldOf(victim.machine, '#pool')).toEqual({ bytes: STREAMS_GROWTH_BYTES_MAX })
+    const streams = fieldOf(victim.machine, '#streams') as object
+    expect(fieldOf(streams, '#pool')).toEqual({ bytes: STREAMS_GROWTH_BYTES_MAX })
   })
 })
 

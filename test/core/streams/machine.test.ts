@@ -1,7 +1,7 @@
 // Tests the streams machine over two real link machines, with one scenario per test.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import { STREAMS_MAX } from '../../../protocol/core/streams/machine.ts'
+import { STREAMS_MAX } from '../../../protocol/core/streams/limits.ts'
 import {
   STREAM_WINDOW_BYTES_MAX,
   STREAM_WINDOW_BYTES_MIN,

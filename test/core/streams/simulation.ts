@@ -3,9 +3,11 @@
 // buffers more than one window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import {
+  STREAMS_MESSAGE_BYTES_MAX,
   STREAMS_UNSETTLED_BYTES_MAX,
+} from '../../../protocol/core/streams/limits.ts'
+import {
   type StreamFailure,
   type StreamsEffect,
   type StreamsInput,

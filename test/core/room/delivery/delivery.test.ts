@@ -80,7 +80,7 @@ class Room {
 
   add(name: string): this {
     this.members.set(name, new Member(name))
-    return this.ada({ kind: 'added', member: name, stay: name })
+    return this.ada({ kind: 'added', member: name, membershipId: name })
   }
 
   remove(name: string): this {
@@ -352,7 +352,9 @@ describe('a small room', () => {
   it('still owes a message to a member that timed out and returned while the sender was away', () => {
     const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').after(5_000)
     room.ada({ kind: 'removed', member: 'bob', hasTimedOut: true })
-    room.ada({ kind: 'added', member: 'bob', stay: 'bob' }).ada({ kind: 'online', isOnline: true })
+    room
+      .ada({ kind: 'added', member: 'bob', membershipId: 'bob' })
+      .ada({ kind: 'online', isOnline: true })
     expect(room.settle().bob.received).toEqual(['one'])
   })
 
@@ -471,7 +473,7 @@ describe('a large room', () => {
     room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
 
     for (const member of room.members.keys()) {
-      room.ada({ kind: 'added', member, stay: member })
+      room.ada({ kind: 'added', member, membershipId: member })
     }
 
     room.ada({ kind: 'online', isOnline: true }).send('three').settle()
